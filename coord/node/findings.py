@@ -49,11 +49,11 @@ class FatalFindings:
     """The fatal findings that this node knows of. Without a disk they are kept only in memory."""
 
     def __init__(self, disk: Disk | None = None, thread: Worker | None = None) -> None:
-        """With `thread`, no update waits for the disk. A finding counts before it is stored."""
+        # With `thread`, no update waits for the disk. A finding counts before it is stored.
         self._disk = disk
         self._thread = thread
         self._is_queued = False
-        """A write has yet to begin, and will store the findings of that moment."""
+        """Whether a write is queued. It will store the findings of its moment."""
         self.by_node = {finding.node: finding for finding in self._read()}
         self._stored = dict(self.by_node)
 

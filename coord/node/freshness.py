@@ -33,9 +33,8 @@ class Freshness:
     stalled_ms: int = 0
     """How long the node has waited for its disk, if that counts as a stall."""
     awaited_disks: tuple[NodeName, ...] = ()
-    """As in `EngineStatus`, but only while the node is stalled or has no working leader."""
+    """`EngineStatus.awaited_disks`, but only while the node is stalled or has no working leader."""
     knows_primaries: bool = False
-    """As in `EngineStatus`."""
 
     @property
     def cause(self) -> str:

@@ -14,8 +14,8 @@ LOST_AFTER_S = 1.0
 FIRST_AFTER_S = 5.0
 """How long a node that has just started may take to find its majority."""
 BOOT_S = 120.0
-"""For this long after its start, a node without a majority only warns: the other hosts may still
-be starting, or be busy with that."""
+"""How long after its start a node without a majority only warns: the other hosts may still be
+starting."""
 REPEAT_S = 60.0
 """A problem of the disk is logged again at this interval."""
 URGENT = (
@@ -31,7 +31,7 @@ class HealthLog:
         self._started_s: float | None = None
         self._lost_s: float | None = None
         self._logged_level = logging.NOTSET
-        """At which the present lack of a majority has been logged."""
+        """The level at which the present lack of a majority was logged."""
         self._logged_s: dict[str, float] = {}
         self._of_receipts: set[str] = set()
 

@@ -41,7 +41,7 @@ class MemberFacts:
     switchover_target: bool = False
     """A switchover has just been waiting for it to become promotable."""
     unusable: str = ""
-    """See `Succession`."""
+    """`Succession.unusable`."""
 
 
 class Header(NamedTuple):
@@ -69,7 +69,7 @@ class MemberStream(Protocol):
         ...
 
     def vouched(self, acks: Sequence[tuple[SessionId, int]]) -> None:
-        """A majority has vouched for these heartbeats. `acked` may report them again."""
+        """Reports heartbeats that a majority has vouched for. `acked` may repeat them."""
         ...
 
     def roles_changed(self, session: Session, index: LogIndex) -> None:

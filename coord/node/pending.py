@@ -159,7 +159,7 @@ def not_leader() -> CoordError:
 
 
 def no_majority(node: NodeName, cause: str = "") -> Unavailable:
-    """`cause`: why the majority stores nothing, if it answers."""
+    """The error for an uncommitted change, with any known `cause`."""
     if cause:
         return Unavailable(f"{cause}; nothing was changed: try again later", node=node)
     return Unavailable(

@@ -125,7 +125,7 @@ class LeaderContext:
     """Every node takes these from the log, so that a new leader can date an earlier outage. The
     replica replaces them when it loads a snapshot."""
     timeout_factor: float = 1
-    """See `config.Timing.timeout_factor`."""
+    """`config.Timing.timeout_factor`."""
     busy: bool = False
     """Whether this node, or most nodes, can hardly keep up with the members. It is set with each
     node report, in any role."""

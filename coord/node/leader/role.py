@@ -169,7 +169,7 @@ class Leader:
         return self._members.facts(session, self.context.leases)
 
     def why_unusable(self, state: State, handle: Handle) -> str:
-        """See `Succession.unusable`. Empty on a follower."""
+        """`Succession.unusable`; empty on a follower."""
         session = state.sessions.get(handle)
         if self._leadership is None or session is None or not state.groups[session.group].data:
             return ""

@@ -19,8 +19,8 @@ def why_unusable(
     routers: Mapping[str, RouterReport],
     leases: LeaseClock,
 ) -> str:
-    """Empty unless something fails there that works on the primary, or did on the last one.
-    `diagnostics` are by member."""
+    """What fails on the standby but works on the primary, or did on the last one. `diagnostics` are
+    by member."""
     owner = state.owner_of(standby.group)
     primary = owner.member if owner else state.groups[standby.group].slots[0].last_member
     if standby.member == primary:

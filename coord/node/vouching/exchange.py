@@ -26,14 +26,14 @@ from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, is_renewal
 
 LATE_SHARE = 10
-"""A heartbeat is late after its lease divided by this."""
+"""A lease divided by this is when a heartbeat is late."""
 MINORITY_LATE_SHARE = 4
 """The same while a majority has fast disks. By then the member has tried another node, where it
 also learns of grants sooner."""
 POLLS_MAX = 256
-"""An answer to an older request is ignored."""
+"""The most polls kept; older answers are ignored."""
 UNAPPLIED_MAX = 10_000
-"""A node with more unapplied entries does not vouch, because it would have to read them all."""
+"""The most unapplied entries with which a node vouches, since it reads them all."""
 EXPIRIES_PER_MESSAGE = 500
 ASK_AGAIN_MAX_MS = 500
 PRUNE_EVERY_MS = 10_000
@@ -44,11 +44,10 @@ Acks = Sequence[tuple[Handle, int]]
 class _Tail(NamedTuple):
     log: UnappliedLog
     transfer_index: LogIndex
-    """See `DiskNotice`."""
 
 
 class Exchange:
-    """One node's part. Times are in ms of `Clock.node_ms` since its creation."""
+    """One node's part in vouching. Times are ms of `Clock.node_ms` since its creation."""
 
     def __init__(
         self, name: NodeName, engine: Engine, clock: Clock, *, incarnation: bytes, seed: bytes
@@ -64,7 +63,7 @@ class Exchange:
         self.on_vouched: Callable[[Sequence[Handle]], None] = lambda handles: None
         """Gets the sessions for which this node has vouched."""
         self.outbox: list[tuple[NodeName, peer_pb2.Talk]] = []
-        """These messages need no sync."""
+        """Messages to send without a sync."""
         self.disks = SlowDisks(name, engine.poll_ms)
         self.reports = KeptReports()
 
@@ -75,9 +74,9 @@ class Exchange:
         self._voters = self.voter.voters
         self._others: Sequence[NodeName] = ()
         self._is_voter = False
-        """Not for a new node that is replaying the time of its predecessor of the same name."""
+        """Whether it votes; not while it replays its predecessor of the same name."""
         self._tail: _Tail | None = None
-        """A cache, until the log or the state changes."""
+        """The unapplied entries, cached until the log or state changes."""
         self._prune_at_ms = PRUNE_EVERY_MS
 
         # Asking to vouch.
@@ -89,20 +88,20 @@ class Exchange:
         tick removes it when it is applied or asked about."""
         self._polls: dict[int, Poll] = {}
         self._poll_numbers = count(int.from_bytes(hashlib.blake2b(seed, digest_size=6).digest()))
-        """They begin at random, so that an answer to an earlier process does not count."""
+        """Poll numbers from a random start, so answers to earlier processes do not count."""
         self._tick_at_ms = 0
 
         # Asking for consent, as leader.
         self._consents = Consents(name, self.voter)
         self._asked: set[Expiry] = set()
         self._ask_again_ms: int | None = None
-        """None: no expiry that is due waits for any node's consent."""
+        """When to ask again for consent; None if none is lacking."""
 
     def now_ms(self) -> int:
         return self._clock.node_ms() - self._origin_ms
 
     def follow(self, state: State) -> None:
-        """Call it at the start, and whenever the log or the state has changed."""
+        """Notes changes of the log or state. Call it at the start too."""
         self._tail, now_ms = None, self.now_ms()
         if (roster := self._engine.roster[0]) is not self._roster:
             self._roster, self._voters, own = roster, Voters.of(roster), roster.node(self._name)
@@ -120,7 +119,7 @@ class Exchange:
     def receive(
         self, state: State, peer: NodeName, message: peer_pb2.Vouching
     ) -> peer_pb2.Talk | None:
-        """Returns the answer."""
+        """Handles a message; returns any answer."""
         match message.WhichOneof("kind"):
             case "disk":
                 self.disks.on_notice(peer, message.disk, self.now_ms())
@@ -168,8 +167,8 @@ class Exchange:
         self.disks.changed_index = self.voter.snapshot_index = state.applied
 
     def tick(self, state: State, sync_running_ms: int = 0) -> None:
-        """Sends nothing unless a disk is slow: if heartbeats are late for lack of CPU time, further
-        messages would make that worse."""
+        """Sends notices and requests, but only while a disk is slow: they would make a shortage of
+        CPU time worse."""
         now_ms = self.now_ms()
         if now_ms < self._tick_at_ms and not sync_running_ms:
             return
@@ -192,7 +191,7 @@ class Exchange:
             self._ask_to_vouch(state, beats)
 
     def _take_late(self, state: State, running_ms: int, now_ms: int) -> list[peer_pb2.LateBeat]:
-        """A sync that has run for a while is expected to go on for as long."""
+        """Takes the late heartbeats to vouch for. A running sync counts as half done."""
         share, late = LATE_SHARE, []
         if self.disks.has_fast_majority(self._voters, now_ms):
             share, running_ms = MINORITY_LATE_SHARE, 0
@@ -253,8 +252,8 @@ class Exchange:
     # ---- consent ----
 
     def check_expiries(self, state: State, due: Sequence[Expiry]) -> set[Handle]:
-        """For each step of an active leader. Returns the sessions whose expiry it may propose in
-        this step, and asks for consent to the others."""
+        """The sessions whose expiry an active leader may propose in this step. Asks for consent to
+        the others."""
         now_ms = self.now_ms()
         agreed, lacking = self._consents.update(state, due, now_ms)
         if len(agreed) == len(due):
@@ -296,7 +295,6 @@ class Exchange:
         self.outbox += [(peer, talk) for peer in self._others if peer in nodes]
 
     def awaited_disks(self) -> tuple[NodeName, ...]:
-        """See `SlowDisks.awaited`."""
         now_ms = self.now_ms()
         return self.disks.awaited(self._voters, now_ms) if self.disks.is_any_slow(now_ms) else ()
 
@@ -314,8 +312,8 @@ def _decode(message: peer_pb2.Expiries) -> list[Expiry]:
 
 
 def _read_unapplied(engine: Engine, state: State) -> _Tail:
-    """Entries that cannot be read may do anything. They are missing while the leader's snapshot has
-    replaced the log, but not yet the state."""
+    """What the unapplied entries may do: anything, if they are missing because the leader's
+    snapshot has replaced the log but not the state."""
     status = engine.status()
     unknown = _Tail(UnappliedLog(may_end_all=True), status.last_index)
     if status.first_index > state.applied + 1 or status.last_index > state.applied + UNAPPLIED_MAX:

@@ -84,7 +84,7 @@ class KeptReports:
             yield message
 
     def _drop_delivered(self, state: State, handle: Handle) -> None:
-        """A report reaches the leader before its heartbeat, or a later one, is committed."""
+        """Drops what the leader has, as it does once that or a later heartbeat commits."""
         kept, session = self._kept[handle], state.sessions.get(handle)
         if session is None:
             if handle <= state.last_handle:

@@ -15,14 +15,14 @@ from coord.store.v1 import peer_pb2
 
 # These times are in append periods, which are 50 ms by default.
 SLOW_SYNC = 2
-"""A heartbeat can wait for six syncs in a row on its way through the log."""
+"""The periods that make a sync slow. A heartbeat can wait for six syncs."""
 STAYS_SLOW = 100
-"""A disk counts as slow for this long after such a sync. That covers the election which often
-follows a stall."""
+"""For how many periods a disk then counts as slow. That covers the election which often follows a
+stall."""
 NOTICE_EVERY = 4
 FAST_WITHIN = 9
-"""A node that is silent for longer is not counted on for commits. That is before a member sends
-its unanswered heartbeat to another node."""
+"""The periods of silence after which a node is not counted on for commits. That is before a member
+tries another node."""
 HEARD_WITHIN = 20
 
 
@@ -53,7 +53,7 @@ class SlowDisks:
         self._notices.pop(peer, None)
 
     def on_applied(self, state: State, events: Iterable[Event]) -> None:
-        """Locks are left out, or nodes would rarely stall with the same last change."""
+        """Updates `changed_index`. With locks, nodes would rarely stall at the same change."""
         for event in events:
             match event:
                 case SlotsChanged(name) | ServingChanged(name):
@@ -94,7 +94,7 @@ class SlowDisks:
         return tuple(sorted(slow)) if is_needed else ()
 
     def may_lack_change(self, state: State, voters: Voters, now_ms: int) -> bool:
-        """A voter that does not answer may have applied what the others have only logged."""
+        """Whether another voter may have applied a change of owners that this lacks."""
         heard = self._heard(HEARD_WITHIN, now_ms)
         indexes = [notice.changed_index for notice in heard.values()]
         if not voters.names <= heard.keys():
