@@ -111,7 +111,6 @@ class Child:
         return self._process.returncode is None
 
     async def check_program(self) -> None:
-        """Updates `warnings`."""
         self._installed = await in_file_thread(_inode, self._program)
 
     def warnings(self) -> list[StatusWarning]:

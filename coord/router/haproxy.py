@@ -80,7 +80,7 @@ class HAProxy:
         """`listeners` outlive this process, so callers wait while it is replaced."""
         self._settings = self._prepared = settings
         self._outdated = False
-        """`prepare` has found that the process must be replaced."""
+        """Whether `prepare` found that the process must be replaced."""
         self._listeners = [listener.fileno() for listener in listeners]
         self._child: Child | None = None
         self._files = ExitStack()
@@ -286,7 +286,7 @@ class HAProxy:
             (state / name).write_text(text)
 
     def _copy_certificates(self, settings: RouterSettings) -> None:
-        """Unusable files leave the last copies in force."""
+        """Copies the certificates, unless they are unusable."""
         try:
             files = read_certificates(settings)
             for name, content in files.items() - self._certificates.items():

@@ -91,7 +91,7 @@ class Reports:
                 self._saving = asyncio.create_task(self._save())
 
     async def _save(self) -> None:
-        """No admission waits for this."""
+        """Saves the rules in the background."""
         rules = None
         while rules is not self.rules:
             rules = self.rules

@@ -20,7 +20,7 @@ SILENT_MS: Final = 35_000
 
 
 async def watch_callers(proxy: Child, port: int) -> None:
-    """Has no effect without the program `ss`, or without access to the proxy's descriptors."""
+    """Resets lost callers, given the program `ss` and access to the proxy's descriptors."""
     command = ("ss", "-HOinot", "state", "established", "sport", f":{port}")
     while True:
         await asyncio.sleep(scaled(CYCLE_S))
@@ -31,7 +31,7 @@ async def watch_callers(proxy: Child, port: int) -> None:
 
 
 def lost_addresses(listing: str) -> Iterator[str]:
-    """Of the peers that have ignored several packets. One that only does not read answers each."""
+    """The peers that have ignored several packets. One that only does not read answers each."""
     for line in listing.splitlines():
         timer = re.search(r"timer:\((on|persist),[^,]*,(\d+)", line)
         if timer and int(timer[2]) > 2:

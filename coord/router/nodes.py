@@ -47,7 +47,7 @@ class Nodes(Client):
         return self._view(response.header.applied_index, response.slot)
 
     async def list_members(self) -> Sequence[types_pb2.Member]:
-        """Raises CoordError."""
+        # Raises CoordError.
         request = discovery_pb2.ListMembersRequest(group=self._group)
         return (await self._call("ListMembers", request, discovery_pb2.ListMembersResponse)).members
 

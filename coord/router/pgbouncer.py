@@ -74,7 +74,7 @@ class PgBouncer:
     """See `proxy.Proxy`. Methods raise OSError or CoordError if PgBouncer or HAProxy fails."""
 
     def __init__(self, settings: RouterSettings, configuration: Configuration) -> None:
-        """Reads files."""
+        # Reads files.
         self._settings = settings
         self._configuration = self._prepared = configuration
         self._users = UsersFile(configuration.auth_file, settings.state)
@@ -276,7 +276,7 @@ class PgBouncer:
             os.chown(self._directory, account.pw_uid, account.pw_gid)
 
     def _remove_directory(self) -> None:
-        """It has copies of secrets."""
+        # It has copies of secrets.
         shutil.rmtree(self._directory, ignore_errors=True)
 
     def _write_files(self) -> bool:

@@ -49,7 +49,7 @@ class Console:
     def __init__(self, directory: Path, port: int) -> None:
         self._directory = directory
         self._descriptor: int | None = None
-        """Of the directory, whose own path may be too long for a socket address."""
+        """The directory's descriptor; its path may be too long for a socket address."""
         self._port = port
         self._connection: psycopg.AsyncConnection[Row] | None = None
         self._lock = asyncio.Lock()

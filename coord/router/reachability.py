@@ -22,8 +22,8 @@ ROUND_S: Final = 2.0
 """The interval between attempts, and the timeout of each."""
 FAILURES: Final = 3
 FAILING_S: Final = 5.0
-"""A standby is unreachable after FAILURES in a row that span this time. The primary counts as
-reached only until its second failure, so that a fault of both is first known as such."""
+"""The least time that FAILURES in a row span for an unreachable standby. The primary counts as
+reached only until its second failure, so that a shared fault is known first."""
 MEMBERS_MAX: Final = 32
 
 
@@ -40,11 +40,11 @@ def server_answers(member: Member) -> bool:
 @dataclass(slots=True)
 class _Target:
     reachable: bool | None = None
-    """None: unknown. It stays while the member is down: a failover needs what was true before."""
+    """Whether it answers; None: unknown. It stays while the member is down, for a failover."""
     successes: int = 0
     failures: int = 0
-    """Both count the latest attempts in a row. A further failure counts only if the member has sent
-    a heartbeat since the last, because its whole host may be paused or lost."""
+    """The latest attempts in a row, like `successes`. A further failure counts only if the member
+    has sent a heartbeat since the last, because its host may be paused or lost."""
     first_failed_s: float = 0
     last_failed_s: float = 0
 
@@ -53,7 +53,7 @@ class ReachabilityCheck:
     def __init__(self, own: str = "") -> None:
         """`own`: the member whose agent this is."""
         self.members: Sequence[Member] = ()
-        """As listed after the last attempts. Empty if the nodes did not answer."""
+        """The members after the last attempts; empty if the nodes did not answer."""
         self._own = own
         self._targets: dict[str, _Target] = {}
 
@@ -95,7 +95,7 @@ class ReachabilityCheck:
         return dict(zip(found, results, strict=True))
 
     def record(self, results: Mapping[str, bool], members: Sequence[Member], now_s: float) -> None:
-        """The attempts had ended at `now_s`, and `members` were listed after that."""
+        """Counts attempts that ended at `now_s`, before `members` were listed."""
         members = [one for one in members if one.slots or not one.nofailover][:MEMBERS_MAX]
         self._targets = {one.id: self._targets.get(one.id, _Target()) for one in members}
         results = {**results, self._own: True}

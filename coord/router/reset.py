@@ -28,7 +28,7 @@ _libc: Final = ctypes.CDLL(None, use_errno=True)
 
 
 def reset_connections(pid: int, *addresses: str) -> None:
-    """For a child process and each peer's IP:port. Raises OSError, for example in a container that
+    """Resets a child process's connections to each IP:port. Raises OSError, as in a container that
     forbids access to another process's descriptors."""
     peers = {port.to_bytes(2) + ip_address(ip).packed for ip, port in map(split_address, addresses)}
     with ExitStack() as stack:
