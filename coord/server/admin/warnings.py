@@ -216,8 +216,8 @@ def _lost_warnings(state: State, group: Group) -> Warnings:
 
 
 def _backlog_warnings(group: Group, members: Sequence[types_pb2.Member]) -> Warnings:
-    """A standby that is not meant to take over may be delayed on purpose, and an unfit one has a
-    warning already. The text omits the lag, which would change it with every heartbeat."""
+    """Warns of standbys far behind, except unfit ones and those not meant to take over. The text
+    omits the lag, which would change it with every heartbeat."""
     for one in members:
         status = one.replication
         is_nosync = group.heirs and one.id not in group.heirs and not status.can_sync

@@ -16,7 +16,7 @@ from coord.core.ids import GroupName, Handle, Term
 from coord.core.state import Cause, Group, Session, State
 
 SLOTS_MAX: Final = 20_000
-"""Beyond this, the slot with the oldest holder is forgotten."""
+"""The most slots remembered; the oldest holder goes first."""
 RETAKING: Final = "retaking: "
 """Begins the incarnation of a session that only continues the work of an earlier one."""
 
@@ -35,12 +35,12 @@ class LastHolders:
         self._begin(state)
 
     def previous_term(self, group: GroupName, slot: int, term: int) -> int:
-        """For the slot's present term. 0 if that is not a retaking session's, or it is unknown."""
+        """The last holder's term before a retaking session's `term`, or else 0."""
         holder = self._holders.get((group, slot))
         return holder.term if holder and holder.term < holder.latest == term else 0
 
     def follow(self, state: State, events: Sequence[Event]) -> None:
-        """Call it after every step."""
+        """Records the grants of each step."""
         if state is not self._state:  # A snapshot has skipped entries.
             self._begin(state)
             return

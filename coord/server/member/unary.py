@@ -160,7 +160,7 @@ class UnaryHandler:
         return replace(session, id=started)
 
     async def _submit_heartbeat(self, session: SessionId, beat: member_pb2.Beat) -> _Ack:
-        """Returns the acknowledged sequence: this heartbeat's or a newer one."""
+        """Submits it; returns the acknowledged sequence, possibly newer."""
         # All callers share this stream, so the session's owner is checked for each call.
         self._attach(session)
         self._coordinator.heartbeat(

@@ -267,7 +267,7 @@ def find_violations(
 
 
 def _warn(code: Code, check: Constraint, latencies: Latencies, remedy: str) -> StatusWarning:
-    """Says what can happen and what was measured. `config check` shows the arithmetic."""
+    """A warning with the risk and the measurements. `config check` shows the arithmetic."""
     if check.name not in RISKS:
         return code(describe_violation(check), f"; {remedy}")
     return code(
