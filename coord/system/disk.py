@@ -199,7 +199,7 @@ class SystemDisk:
         os.fsync(self._directory)
 
     def measure_space_for(self, thread_id: int) -> None:
-        """That thread then gets this measurement of the free space, and never waits for one."""
+        """Measures the free space for that thread, which then never waits for it."""
         self._measured = (thread_id, os.fstatvfs(self._directory))
 
     def _space(self) -> "os.statvfs_result":

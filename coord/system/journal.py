@@ -16,7 +16,7 @@ _PREFIXES: Final = {
 
 
 def _is_journal(descriptor: int) -> bool:
-    """The variable alone does not tell: a child inherits it even if its output is redirected."""
+    # The variable alone does not tell: a child inherits it even if its output is redirected.
     try:
         status = os.fstat(descriptor)
     except OSError:
@@ -29,13 +29,13 @@ IN_USE: Final = "JOURNAL_STREAM" in os.environ and _is_journal(2)
 
 
 def prefix(level: int) -> bytes:
-    """For a line on stderr with this level of `logging`. Empty unless the journal is in use."""
+    """The prefix for this level of `logging`; empty unless the journal is in use."""
     if not IN_USE:
         return b""
     return next((text for least, text in _PREFIXES.items() if level >= least), b"<7>")
 
 
 def as_error(text: str) -> str:
-    """For a message that is printed to stderr, and not logged."""
+    """Marks a printed message as an error."""
     start = prefix(logging.ERROR).decode()
     return start + text.replace("\n", f"\n{start}")
