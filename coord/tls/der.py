@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Fields(NamedTuple):
-    """Each is the content of a DER value. See TBSCertificate in RFC 5280, section 4.1."""
+    """DER contents of TBSCertificate's fields; see RFC 5280, section 4.1."""
 
     issuer: bytes
     validity: bytes
@@ -17,7 +17,7 @@ class Fields(NamedTuple):
 
 
 def read_fields(der: bytes) -> Fields:
-    """Raises ValueError or IndexError."""
+    # Raises ValueError or IndexError.
     (certificate,) = values(der)
     signed = next(values(certificate), b"")
     has_version = signed[0] == 0xA0

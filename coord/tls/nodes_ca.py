@@ -17,7 +17,7 @@ UNIT: Final = "coord:nodes"
 
 
 def is_nodes_ca(certificate: pem.Certificate) -> bool:
-    """Raises ValueError or IndexError."""
+    # Raises ValueError or IndexError.
     unit, der = UNIT.encode(), certificate.der
     return unit in der and unit in read_fields(der).subject
 
