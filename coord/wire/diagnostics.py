@@ -86,7 +86,7 @@ def bounded(given: types_pb2.Diagnostics) -> types_pb2.Diagnostics:
 
 
 def name_group(diagnostics: types_pb2.Diagnostics, group: str) -> None:
-    """A database's driver does not know its group, so its advice has a placeholder."""
+    """Puts the group's name in place of a driver's placeholder."""
     diagnostics.warnings[:] = [
         text.replace("coordctl restart GROUP ", f"coordctl restart {group} ")
         for text in diagnostics.warnings
