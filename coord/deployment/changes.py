@@ -1,7 +1,8 @@
 """Carries out a host's plan, step by step. The caller decides when each step is safe."""
 
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
+from coord.deployment.layout import ServicePaths
 from coord.deployment.model import File, Unit
 from coord.deployment.package import Package
 from coord.deployment.plan import Action, HostPlan, Step, missing_programs, upgrade_action
@@ -94,9 +95,7 @@ class HostChanges:
         ]
         for other, _ in affected:
             self.set_pending(other, other.action if other.running else _started(other.unit))
-        self._place(files)
-        if step.remove:
-            self._connection.call("remove", *step.remove)
+        self._replace_files(step, files)
         if unit.kind == "agent":
             try:
                 # An interrupted run may have written files without checking them.
@@ -154,6 +153,8 @@ class HostChanges:
         if step.unit.files:
             paths = "\n".join(file.path for file in step.unit.files)
             self._connection.call("record", f"files/{step.unit.name}", paths)
+        if step.unfinished:
+            self._connection.call("record", f"unfinished/{step.unit.name}", "")
         self.set_pending(step, Action.NONE)
 
     def set_pending(self, step: Step, action: Action) -> None:
@@ -186,6 +187,29 @@ class HostChanges:
         _, text = self._connection.try_call("run", "journalctl", f"--unit={unit.name}", *options)
         return f"\n  The log of {unit.name} on {self.name} ends:\n{last_lines(text)}" * bool(text)
 
+    def _replace_files(self, step: Step, files: list[File]) -> None:
+        """Old files go last, so that a failure leaves them. But one goes first if a new file or its
+        folder needs the path."""
+        new = {file.path for file in files}
+        if new - step.unfinished:
+            step.unfinished |= new
+            record = f"unfinished/{step.unit.name}"
+            self._connection.call("record", record, "\n".join(sorted(step.unfinished)))
+        if step.unit.kind == "agent" and step.unit.files:
+            self._connection.call("remove_leftover_folders", ServicePaths(step.unit.group).etc)
+        folders = {folder for path in new for folder in _parents(path)}
+        in_the_way = [one for one in step.remove if one in folders or new & _parents(one)]
+        if in_the_way:
+            self._connection.call("remove", *in_the_way)
+        try:
+            self._place(files)
+        except HostError:
+            if in_the_way and self._connection.is_open:
+                self._connection.call("restore", *in_the_way)
+            raise
+        if step.remove:
+            self._connection.call("remove", *step.remove)
+
     def _place(self, files: list[File]) -> None:
         self._connection.call(
             "place",
@@ -196,6 +220,10 @@ class HostChanges:
 
     def _run(self, *command: str) -> None:
         self._connection.call("run", *command)
+
+
+def _parents(path: str) -> set[str]:
+    return set(map(str, PurePosixPath(path).parents))
 
 
 def _started(unit: Unit) -> Action:

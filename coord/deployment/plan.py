@@ -13,9 +13,10 @@ from coord.config import Config
 from coord.config.document import RELOADED_KEYS, machine_settings, node_settings
 from coord.config.load import parse
 from coord.deployment import host_checks
-from coord.deployment.layout import DATABASES
+from coord.deployment.layout import DATABASES, ServicePaths
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.package import Package
+from coord.deployment.path_summary import summarize
 from coord.deployment.survey import (
     CA_FILE,
     CLUSTER_FILE,
@@ -65,6 +66,8 @@ class Step:
     action: Action = Action.NONE
     write: list[File] = field(default_factory=list)
     remove: list[str] = field(default_factory=list)
+    unfinished: set[str] = field(default_factory=set)
+    """The paths that the host has on record as written since the unit was last known to work."""
     trust_first: File | None = None
     """The old and the new CAs, to be in place on all hosts before any certificate changes."""
     trust_last: File | None = None
@@ -120,8 +123,9 @@ class HostPlan:
             f"add a CA to {s.trust_first.path}" for s in self.steps if s.trust_first
         )
         for step in (step for step in self.steps if step.needed):
-            yield from (f"write {file.path}" for file in step.write)
-            yield from (f"remove {path}" for path in step.remove)
+            folder = ServicePaths(step.unit.group).etc
+            yield from (f"write {one}" for one in summarize([f.path for f in step.write], folder))
+            yield from (f"remove {one}" for one in summarize(step.remove, folder))
             remark = ""
             if step.running and step.unit.kind == "agent" and step.action > Action.RELOAD:
                 remark = " (a primary switches over first)"
@@ -223,7 +227,10 @@ def _plan_unit(host: Host, unit: Unit, survey: Survey) -> Step:
     step.write = [file for file in unit.files if not survey.has(file)]
     _plan_authorities(step, survey)
     wanted = {file.path for other in host.units for file in other.files}
-    step.remove = sorted(set(survey.get("written", unit.name).splitlines()) - wanted)
+    step.unfinished = set(survey.get("unfinished", unit.name).splitlines())
+    step.remove = sorted(
+        {*survey.get("written", unit.name).splitlines(), *step.unfinished} - wanted
+    )
     needs = [_action_for(unit, file, survey) for file in step.write]
     is_program, old = (
         unit.kind == "agent" and not unit.database,

@@ -67,6 +67,9 @@ survey() {
         fact enabled "$2" "$(systemctl is-enabled -- "$2" 2>/dev/null || true)"
         [[ ! -e $state/pending/$2 ]] || fact pending "$2" "$(<"$state/pending/$2")"
         [[ ! -e $state/files/$2 ]] || fact written "$2" "$(<"$state/files/$2")"
+        [[ ! -e $state/unfinished/$2 ]] || fact unfinished "$2" "$(
+          while read -r name; do [[ ! -f $name ]] || echo "$name"; done <"$state/unfinished/$2"
+        )"
         # systemd creates this link when it starts the unit.
         fact outdated "$2" "$(find "/run/systemd/units/invocation:$2" ! -newer /opt/coord/bin/coordd)"
         ;;
@@ -195,7 +198,7 @@ create_user() {
 
 # Replaces a file of $state, or removes it if the text is empty.
 record() {
-  [[ -d $state/files ]] || install -d -m 0700 "$state" "$state/pending" "$state/files"
+  [[ -d $state/unfinished ]] || install -d -m 0700 "$state"{,/pending,/files,/unfinished}
   if [[ -z $2 ]]; then
     rm -f "$state/$1"
   else
@@ -212,12 +215,35 @@ make_folder() {
   if [[ $2 == root ]]; then mkdir "$1"; else install -d -m 0750 -g "$2" "$1"; fi
 }
 
+# Removes the folders of a service or of drop-ins that the removal of this file has left empty.
+remove_empty_parents() {
+  local folder=${1%/*}
+  while [[ $folder == /etc/coord-*/* || $folder == /etc/systemd/system/*.d ]]; do
+    [[ ! -e $folder ]] || rmdir "$folder" 2>/dev/null || break
+    folder=${folder%/*}
+  done
+}
+
+# Releases up to 0.5.0 left emptied folders in a service's folder. Unlike one that was made by hand,
+# each has a counterpart among the previous files.
+remove_leftover_folders() {
+  [[ -d $state/previous$1 ]] || return 0
+  find "$state/previous$1" -mindepth 1 -depth -type d -printf "$1/%P\0" | xargs -0r rmdir 2>/dev/null || true
+}
+
+# Afterwards, the path is a file below $state/previous if and only if it is one on the host.
 keep_previous() {
+  local copy=$state/previous$1 folder=$state/previous$1
+  [[ ! -f $copy ]] || rm "$copy"
+  [[ -f $1 ]] || return 0
   [[ -d $state ]] || install -d -m 0700 "$state"
-  rm -f "$state/previous$1"
-  mkdir -p "$state/previous${1%/*}"
-  [[ ! -e $1 ]] || cp -a "$1" "$state/previous$1"
-  [[ ! -e $1 || $1 != *password ]] || record passwords "$(tail -n 99 "$state/passwords"; sha256sum "$1")"
+  # An earlier version may have had a folder at this path, or a file at that of a parent.
+  [[ ! -d $copy ]] || rm -r "$copy"
+  until [[ -e $folder ]]; do folder=${folder%/*}; done
+  [[ -d $folder ]] || rm "$folder"
+  mkdir -p "${copy%/*}"
+  cp -a "$1" "$copy"
+  [[ $1 != *password ]] || record passwords "$(tail -n 99 "$state/passwords"; sha256sum "$1")"
 }
 
 # The arguments are a path, a mode and a group for each of the request's members 0, 1, and so on.
@@ -225,11 +251,15 @@ keep_previous() {
 place() {
   local paths=() path
   while (($#)); do
-    make_folder "${1%/*}" "$3"
-    keep_previous "$1"
-    install -T -m "$2" -o root -g "$3" "${#paths[@]}" "$1.coord-new" ||
-      { rm -f "$1.coord-new" "${paths[@]/%/.coord-new}"; return 1; } # They may have filled the disk.
     paths+=("$1")
+    keep_previous "$1"
+    if ! stage "$1" "$2" "$3" $((${#paths[@]} - 1)); then
+      for path in "${paths[@]}"; do # They may have filled the disk.
+        rm -f "$path.coord-new"
+        remove_empty_parents "$path"
+      done
+      return 1
+    fi
     shift 3
   done
   ((${#paths[@]})) || return 0
@@ -238,26 +268,40 @@ place() {
   sync "${paths[@]%/*}"
 }
 
+# The arguments are a path, a mode, a group and the file with the content.
+stage() {
+  local found=$1
+  until [[ -z $found || -e $found ]]; do found=${found%/*}; done
+  if [[ -d $1 || ($found != "$1" && -f $found) ]]; then
+    echo "$1 cannot be written because of files that deploy has not placed: move $found away" >&2
+    return 1
+  fi
+  make_folder "${1%/*}" "$3" && install -T -m "$2" -o root -g "$3" "$4" "$1.coord-new"
+}
+
 remove() {
   local path
   for path; do
     # Another unit that shares the file may have removed it, and its copy must stay.
-    [[ ! -e $path ]] || keep_previous "$path"
-    rm -f "$path"
+    [[ ! -f $path ]] || { keep_previous "$path"; rm "$path"; }
+    remove_empty_parents "$path"
   done
 }
 
-# Undoes `place` or `remove`.
+# Undoes `place` and `remove`. New files go first, because one may be where a folder was.
 restore() {
   local path
   for path; do
-    if [[ -e $state/previous$path ]]; then
-      cp -a "$state/previous$path" "$path.coord-new"
-      sync "$path.coord-new"
-      mv -T "$path.coord-new" "$path"
-    else
-      rm -f "$path"
-    fi
+    [[ ! -f $state/previous$path && -f $path ]] || continue
+    rm "$path"
+    remove_empty_parents "$path"
+  done
+  for path; do
+    [[ -f $state/previous$path ]] || continue
+    make_folder "${path%/*}" "$(stat -c %G "$state/previous$path")"
+    cp -a "$state/previous$path" "$path.coord-new"
+    sync "$path.coord-new"
+    mv -T "$path.coord-new" "$path"
   done
 }
 
@@ -277,10 +321,13 @@ stop() {
 # The arguments are a stopped unit, and files that it may have beside those on record.
 forget() {
   local paths=() path
-  [[ ! -e $state/files/$1 ]] || mapfile -t paths <"$state/files/$1"
-  for path in "${paths[@]}" "${@:2}"; do rm -f "$path" "$path.coord-new" "$state/previous$path"; done
+  mapfile -t paths < <(cat "$state"/{files,unfinished}/"$1")
+  for path in "${paths[@]}" "${@:2}"; do
+    [[ -d $path ]] || rm -f "$path" "$path.coord-new"
+    [[ -d $state/previous$path ]] || rm -f "$state/previous$path"
+  done
   find /etc/coord-* "/etc/systemd/system/$1.d" -type d -empty -delete || true
-  rm -f "$state/files/$1" "$state/pending/$1"
+  rm -f "$state"/{files,pending,unfinished}/"$1"
 }
 
 # Deletes folders, but nothing that is mounted below them. One at a place that the operator has
@@ -302,7 +349,7 @@ uninstall() {
   rm -f /etc/needrestart/conf.d/coord.conf
   rmdir /etc/needrestart/{conf.d,} || true
   rm -rf /opt/coord /usr/local/lib/coord \
-    "${state:?}"/{deployment,files,masked,new,origin,package,passwords,pending,previous}
+    "${state:?}"/{deployment,files,masked,new,origin,package,passwords,pending,previous,unfinished}
   find /etc/coord "$state" -maxdepth 1 -type d -empty -delete || true
   systemctl daemon-reload
 }
