@@ -1,6 +1,6 @@
 """The rules by which the nodes renew a lease from memory while their disks are slow.
 
-docs/explanation/guarantees.md states and numbers them. A majority must *vouch* for a heartbeat that
+docs/development/vouching.md states and numbers them. A majority must *vouch* for a heartbeat that
 is acknowledged before its commit, and a majority must *consent* to an expiry. Any two majorities
 share a node, and that node never does both for the same part of a lease.
 

@@ -1,5 +1,5 @@
 /*
- * A Spin model of failsafe mode. `scripts/long/model-check` runs it; docs/explanation/guarantees.md has the argument.
+ * A Spin model of failsafe mode. `scripts/long/model-check` runs it; docs/development/failsafe.md has the argument.
  *
  * Safety: no process takes up a term while another, or its own earlier program, may still run.
  *

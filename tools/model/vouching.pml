@@ -1,6 +1,6 @@
 /*
  * A Spin model of coord/core/vouching.py. `scripts/long/model-check` runs it. The rules have the
- * numbers of "Renewals without a disk" in docs/explanation/guarantees.md.
+ * numbers of docs/development/vouching.md.
  *
  * Safety: a member never runs on a vouched lease once its slot may have gone to another.
  *
