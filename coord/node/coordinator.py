@@ -147,17 +147,26 @@ class Coordinator:
         self._initial_roster = initial_roster
         self._build_report = build_report
         self._waiters = Waiters()
+        """This node's member streams, and the calls that wait for a step's result."""
         replica.vouching.acknowledge = self._waiters.acknowledge_vouched
         self._listeners: list[Listener] = []
+        """They get the events of the applied entries, in the order of the log."""
         self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
+        """The latest report of each running node."""
         self._report_due = asyncio.Event()
+        """Set when the peers need a report before the next periodic one."""
         self._position = ReportPosition(replica.digests)
+        """Chooses the log index whose digest the next report has."""
         self._clock_log = ClockLog()
         self._health_log = HealthLog()
         self._fitness = Fitness(replica.leader)
+        """Which standbys are unfit to serve clients, according to the leader."""
         self._forwarder = Forwarder(self._send, lambda: self.leading)
+        """The calls that are on their way to the leader, or that this node serves as leader."""
         self._saving: set[asyncio.Task[None]] = set()
+        """The tasks that write a snapshot. Each removes itself when it ends."""
         self._wake = Wakeup(lambda: replica.leases.tick_ms(), replica.read_lease_clock)
+        """Set when a step has work. Otherwise the loop sleeps until the replica's next deadline."""
         # Separate threads, so that a snapshot never delays a journal sync.
         self._journal_thread = Worker("journal")
         self._snapshot_thread = Worker("snapshot")
@@ -170,12 +179,21 @@ class Coordinator:
         self.apply_monitor = ApplyMonitor(scaled(CHECK_MS))
         self.timeout_factor = replica.leader.context.timeout_factor = timeout_factor
         self.draining = False
+        """Whether the node is shutting down, which its reports say. It is never reset."""
         self._handover_terms: deque[int] = deque(maxlen=HANDOVERS_KEPT)
+        """The latest Raft terms in which this node began to hand over its leadership."""
         self.waiting_for: tuple[NodeName, ...] = ()
+        """The nodes that must connect before this one can start. Empty once it runs."""
         self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}
+        """The reports of the nodes that wait to start, which may include this one. An entry ends
+        with that node's first ordinary report, or with its connection."""
         self._quorum_seen_s: float | None = None
+        """When a majority was last heard, on the event loop's clock. None: not since the start."""
         self._calm_reports = CALM_REPORTS
+        """How many reports in a row found neither this node nor most nodes busy with members. The
+        leader counts as busy while that is below CALM_REPORTS."""
         self._started = False
+        """Whether `run` has begun. Until then no step runs, and no ordinary report is sent."""
 
     # ---- input from peers ----
 

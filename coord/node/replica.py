@@ -118,7 +118,9 @@ class Replica:
     ) -> None:
         self.name = name
         self.state = State()
+        """The result of all applied entries. Loading a snapshot replaces the object."""
         self.leases = LeaseClock(clock.node_ms())
+        """When each live session's last renewal reached this node's log. Not replicated."""
         self.cluster_clock = ClusterClock(name, clock)
         self.leader = Leader(
             engine,
@@ -140,28 +142,42 @@ class Replica:
         self._settings = settings
         self.snapshot_every = snapshot_every
         self.snapshot_index = LogIndex(0)
+        """The last entry in the newest snapshot that was loaded or written. 0: there is none."""
         self._saving = False
+        """Whether a snapshot is being written. No other begins meanwhile."""
         self._applied_bytes = 0
         """Bytes of log applied since the last snapshot."""
         self.snapshot_problem = ""
         """Why the latest snapshot could not be written."""
         self._snapshot_retry_ms: int | None = None
+        """When to try again after a failed snapshot. None: the last one succeeded."""
         self._snapshot_delay_ms = SNAPSHOT_RETRY_MS
+        """The wait after the next failure. It doubles with each, and a success resets it."""
         self._appended: dict[LogIndex, tuple[int, MonoMs]] = {}
         """For each unapplied entry: its Raft term, and when it reached this node's log."""
         self.digests: deque[tuple[LogIndex, bytes]] = deque(maxlen=DIGESTS_KEPT)
+        """The history digest after each of the latest applied entries, oldest first."""
         self._heartbeats = HeartbeatBuffer()
+        """The heartbeats that reached this node, until an applied entry has them."""
         self._pending = PendingRequests()
+        """The requests and read barriers of this node's callers, until they are answered."""
         self._batch_window = BatchWindow()
+        """The time during which concurrent requests are collected."""
         self._series = RequestSeries(engine.poll_ms / COMMIT_WAIT_SHARE)
         self._leader_name: NodeName | None = None
+        """The leader as of the last step. At a change, the buffered heartbeats are sent again."""
         self._leaderless_ms: float | None = -inf
         """Since when it has no contact with a leader. How long this node was down is unknown."""
         self._inbox: list[tuple[NodeName, peer_pb2.Talk]] = []
+        """Peers' messages for the next step. At most INBOX_MAX; further ones are dropped."""
         self._outbox: list[tuple[NodeName, peer_pb2.Envelope]] = []
+        """Messages for peers. This and the next three fields go into the step's `Effects`."""
         self._failed: list[tuple[str, CoordError]] = []
+        """The requests that certainly changed nothing, by ID."""
         self._unknown_sessions: list[SessionId] = []
+        """The sessions of this node's streams that the leader does not know."""
         self._peer_messages: list[tuple[NodeName, peer_pb2.Talk]] = []
+        """The present step's messages that are for the coordinator."""
 
     # ---- startup ----
 
