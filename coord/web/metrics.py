@@ -357,7 +357,9 @@ class Metrics:
         if self._coordinator.leading:
             with suppress(CoordError, TimeoutError):
                 async with asyncio.timeout(GROUPS_TIMEOUT_S):
-                    request = admin_pb2.ListGroupsRequest(omit_min_holds=True)
+                    request = admin_pb2.ListGroupsRequest(
+                        omit_min_holds=True, omit_healthy_locks=True
+                    )
                     raw = await self._call("ListGroups", request.SerializeToString())
                 response = admin_pb2.ListGroupsResponse.FromString(raw)
                 if not response.header.HasField("staleness"):

@@ -124,7 +124,7 @@ def status(settings: CliSettings, group: str) -> None:
     """
     cluster = connect(settings)
     response = cluster.call(
-        admin_pb2.GetStatusRequest(),
+        admin_pb2.GetStatusRequest(omit_healthy_locks=not (group or settings.as_json)),
         admin_pb2.GetStatusResponse,
         default_timeout_ms=TIMEOUT_MS,
         # Prefer a node with a quorum: an isolated one cannot see a healthy majority.
