@@ -6,8 +6,9 @@ mode needs the loop's default pool to resolve names.
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final, Generic, TypeVar, TypeVarTuple
+
+from coord.system.thread_pool import ThreadPool
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")
@@ -15,12 +16,11 @@ Arguments = TypeVarTuple("Arguments")
 THREADS_MAX: Final = 16
 REREAD_S: Final = 0.1
 
-_pool = ThreadPoolExecutor(THREADS_MAX, "files")
+_pool = ThreadPool(THREADS_MAX, "files")
 """It must not be used before the spare agent is forked."""
 
 
 async def in_file_thread(call: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
-    """Raises RuntimeError if no thread can be started."""
     return await asyncio.get_running_loop().run_in_executor(_pool, call, *arguments)
 
 

@@ -35,5 +35,5 @@ async def keep_saved(state: Path, directory: NodeDirectory) -> None:
         try:
             content = json.dumps(directory.snapshot()).encode()
             await in_file_thread(write_atomically, state / FILE, content)
-        except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
+        except OSError as error:
             log.warning("cannot write %s: %s", state / FILE, error)

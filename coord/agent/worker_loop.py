@@ -4,17 +4,20 @@ The agent's own loop keeps the leases, and must never wait for one.
 """
 
 import asyncio
-import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
+
+from coord.system.thread_pool import ThreadPool
+from coord.system.threads import start_thread
 
 T = TypeVar("T")
 Work = Callable[[], Coroutine[Any, Any, T]]
 
 QUEUED_MAX: Final = 32
 """Calls that the worker has not begun, including cancelled ones. Further callers wait."""
+THREADS_MAX: Final = 16
 POLL_S: Final = 0.1
 CLOSE_S: Final = 1.0
 
@@ -26,12 +29,14 @@ class WorkerLoop:
     """Has its own pool for `asyncio.to_thread`. Create and use it in the agent's loop."""
 
     def __init__(self, name: str) -> None:
+        """Raises NoThread."""
         agent, self._loop = asyncio.get_running_loop(), asyncio.new_event_loop()
         self._loop.set_exception_handler(agent.get_exception_handler())
         self._loop.set_task_factory(agent.get_task_factory())
         self._sent = self._begun = 0
         """Counts of calls. Each is changed by only one thread."""
-        threading.Thread(target=self._loop.run_forever, name=name, daemon=True).start()
+        self._loop.set_default_executor(ThreadPool(THREADS_MAX, name))
+        start_thread(self._loop.run_forever, name)
 
     async def call(self, work: Work[T]) -> T:
         """Runs `work` in the worker. A cancellation is passed on, but not waited for."""

@@ -5,8 +5,12 @@ import os
 # gRPC's fork handlers crash forked children, and a node forks none. Read when grpc is imported.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
+import socket
+
 from coord.daemon.imports import fast_imports
 from coord.system.files import is_special
+from coord.system.thread_pool import ThreadPool
+from coord.system.threads import NoThread
 
 with fast_imports():
     from coord.daemon.wiring import coord_version, start_node
@@ -34,7 +38,7 @@ from coord.daemon.service_status import report_status
 from coord.daemon.stopping import StopDeadline, reserve_signals
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import PORTS, parse_listen
-from coord.system import ServiceManager, start_thread_pool
+from coord.system import ServiceManager
 from coord.system.fatal_errors import exit_on_fatal_errors
 from coord.system.journal import as_error
 from coord.system.logqueue import stderr
@@ -195,7 +199,9 @@ async def _serve(
     stopping = loop.create_task(stop.wait())
     try:
         deadline = StopDeadline(stop, EXIT_FAILURE)
-        loop.set_default_executor(start_thread_pool(THREADS, "coordd"))
+        loop.set_default_executor(ThreadPool(THREADS, "coordd").started(THREADS))
+        # uvloop starts its threads for name lookups with the first, and aborts if it cannot.
+        await loop.getnameinfo(("127.0.0.1", 0), socket.NI_NUMERICHOST | socket.NI_NUMERICSERV)
         stderr.capture()
         file = read_file(path)
         config = _with_listen(file.config, name, listen)
@@ -218,6 +224,9 @@ async def _serve(
             log.info("stopped", extra={"node": name})
             return 0
         node = starting.result()
+    except NoThread as error:
+        click.echo(as_error(f"coordd: {error}"), err=True)
+        return EXIT_FAILURE
     except CoordError as error:
         click.echo(as_error(f"coordd: {error.message}"), err=True)
         return EXIT_BAD_CONFIG if isinstance(error, ConfigError) else EXIT_FAILURE

@@ -10,11 +10,12 @@ import os
 import signal
 import sys
 import threading
+from functools import partial
 from itertools import islice
 from traceback import walk_stack
 
-from coord.system import start_thread_pool
 from coord.system.clock import sleep
+from coord.system.threads import start_thread
 
 log = logging.getLogger("coord.daemon")
 
@@ -31,11 +32,10 @@ def reserve_signals() -> None:
 
 class StopDeadline:
     def __init__(self, stop: asyncio.Event, exit_code: int) -> None:
-        """A signal sets `stop`. Raises Fatal if no thread can be started."""
+        """A signal sets `stop`. Raises NoThread."""
         self._exit_code = exit_code
-        loop, pool = asyncio.get_running_loop(), start_thread_pool(1, "stop")
-        self._thread = pool.submit(threading.get_ident).result()
-        pool.submit(self._watch, loop, stop)
+        loop = asyncio.get_running_loop()
+        self._thread = start_thread(partial(self._watch, loop, stop), "stop").ident or 0
         for number in SIGNALS:  # A library may have started a thread before `reserve_signals`.
             loop.add_signal_handler(number, self.begin, exit_code)
 

@@ -6,12 +6,12 @@ Without them OpenTelemetry is not imported. A tracing error never stops the node
 import asyncio
 import logging
 import os
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from importlib.metadata import entry_points
-from threading import Thread
 from typing import TYPE_CHECKING, Final
 
 from coord.node.interface import Coordinator
+from coord.system.thread_pool import in_background
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.trace import TracerProvider
@@ -75,6 +75,5 @@ def _create_provider(exporter: str, node: str) -> "TracerProvider":
 
 
 async def _flush(provider: "TracerProvider") -> None:
-    thread = Thread(target=provider.shutdown, name="last spans", daemon=True)
-    thread.start()
-    await asyncio.to_thread(thread.join, FLUSH_TIMEOUT_S)
+    with suppress(TimeoutError):
+        await asyncio.wait_for(in_background(provider.shutdown), FLUSH_TIMEOUT_S)

@@ -5,15 +5,15 @@ Only the wait is interrupted, with StaleTerm. A newer term still waits until the
 
 import asyncio
 import os
-import threading
 from collections.abc import Awaitable, Callable, Generator, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final, TypeVar
 
 from coord.errors import StaleTerm
 from coord.fencing.term_file import MUTEX
 from coord.fencing.terms import Fences
 from coord.system import monotonic_s, sleep
+from coord.system.threads import NoThread, start_thread
 
 Item = TypeVar("Item")
 
@@ -110,7 +110,7 @@ class _Watcher:
         key = object()
         with MUTEX:
             if not self._running:
-                threading.Thread(target=self._run, name="coord-fences", daemon=True).start()
+                start_thread(self._run, "coord-fences")
                 self._running = True
             self._waits[key] = caller, deadline, disconnect
         try:
@@ -125,8 +125,9 @@ class _Watcher:
             with MUTEX:
                 for key, (caller, deadline, disconnect) in self._waits.copy().items():
                     if monotonic_s() >= deadline and caller.expire_if_stale():
-                        self._waits.pop(key, None)
-                        threading.Thread(target=disconnect, daemon=True).start()  # It may block.
+                        with suppress(NoThread):  # The next round tries again.
+                            start_thread(disconnect, "coord-fences")  # It may block.
+                            self._waits.pop(key, None)
                 if not self._waits:
                     self._running = False
                     return

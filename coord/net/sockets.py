@@ -1,11 +1,12 @@
 """Resolves hosts and binds listening sockets, in the same way for every port."""
 
-import asyncio
 import errno
 import socket
 from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Final
+
+from coord.system.thread_pool import in_background
 
 ALL_INTERFACES: Final = "*"
 """As a host: every IPv4 and IPv6 address of the machine."""
@@ -18,7 +19,7 @@ async def resolve(host: str) -> list[str]:
     if host == ALL_INTERFACES:
         return [host]
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, 0, type=socket.SOCK_STREAM)
+        found = await in_background(lambda: socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM))
     except UnicodeError:
         raise socket.gaierror(socket.EAI_NONAME, "not a valid host name") from None
     # Unlike the address tuple, this text includes the scope of a link-local address.

@@ -8,11 +8,11 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
-from threading import Thread
 from typing import Any, TypeVar
 
+from coord.errors import Fatal
 from coord.system.clock import monotonic_s
-from coord.system.threads import starting_threads
+from coord.system.threads import NoThread, start_thread
 
 T = TypeVar("T")
 
@@ -24,16 +24,17 @@ class DiskHangs(TimeoutError):
     """A thread may still write, so the node's files must stay open and locked."""
 
 
-class Worker(Thread):
+class Worker:
     """Runs blocking calls in order. Each caller waits for its call, which bounds the queue."""
 
     def __init__(self, name: str) -> None:
         """Raises Fatal if the thread cannot be started."""
-        super().__init__(name=name, daemon=True)
         self.calls: SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None]
         self.calls = SimpleQueue()
-        with starting_threads():
-            self.start()
+        try:
+            self.thread = start_thread(self._run, name)
+        except NoThread as error:
+            raise Fatal(str(error)) from error
 
     def call(self, function: Callable[[], T]) -> asyncio.Future[T]:
         """Cancelling the future does not cancel the call."""
@@ -41,7 +42,7 @@ class Worker(Thread):
         self.calls.put((function, done))
         return done
 
-    def run(self) -> None:
+    def _run(self) -> None:
         while item := self.calls.get():
             _call(*item)
             del item  # It may refer to a copy of the state.
@@ -53,8 +54,8 @@ def stop_threads(*workers: Worker) -> None:
     for worker in workers:
         worker.calls.put(None)
     for worker in workers:
-        worker.join(deadline_s - monotonic_s())
-        if worker.is_alive():
+        worker.thread.join(deadline_s - monotonic_s())
+        if worker.thread.is_alive():
             raise DiskHangs(
                 f"a write has not ended within {STOP_TIMEOUT_S:g} s, so the node's directory stays "
                 f"locked; check the disk, and end this process"

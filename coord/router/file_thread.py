@@ -1,17 +1,18 @@
 """The thread that works on the proxies' files, so that a stalled disk delays no route.
 
-It is not one of the loop's own, which must stay free to resolve the members' names.
+It is not one of the loop's own, which must stay free to connect to members by name.
 """
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Final, TypeVar, TypeVarTuple
+
+from coord.system.thread_pool import ThreadPool
 
 Result = TypeVar("Result")
 Arguments = TypeVarTuple("Arguments")
 
-_thread: Final = ThreadPoolExecutor(1, "files")
+_thread: Final = ThreadPool(1, "files")
 
 
 async def in_file_thread(work: Callable[[*Arguments], Result], *arguments: *Arguments) -> Result:

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Coroutine
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, Final, NoReturn
 
@@ -20,6 +19,7 @@ from coord.router.reachability import ReachabilityCheck
 from coord.router.routes import Routes
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets, View
+from coord.system.thread_pool import ThreadPool
 from coord.system.timeouts import scaled, set_factor
 from coord.wire.api import duration_to_proto
 from coord.wire.diagnostics import bounded_warnings
@@ -74,7 +74,7 @@ class Router:
         """Of the last report. The message would differ between attempts with the same cause."""
         self._steer_now, self._report_now = asyncio.Event(), asyncio.Event()
         self._save_now = asyncio.Event()
-        self._saver = ThreadPoolExecutor(1, "save")
+        self._saver = ThreadPool(1, "save")
         """Keeps the writes in order, also when a reload has ended the wait for one."""
         self._logins = Logins(settings) if settings.sessions else None
         self._reachability = ReachabilityCheck()

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from coord.system.process import trim_memory as trim_memory
     from coord.system.randomness import SystemRandomSource as SystemRandomSource
     from coord.system.service_manager import ServiceManager as ServiceManager
-    from coord.system.threads import start_thread_pool as start_thread_pool
 
 import_on_use(
     globals(),
@@ -43,5 +42,4 @@ import_on_use(
     trim_memory="process",
     SystemRandomSource="randomness",
     ServiceManager="service_manager",
-    start_thread_pool="threads",
 )

@@ -4,7 +4,6 @@ A reading leaves the guest, and can be slow or hang. So a thread makes the readi
 `member_ms` only adds what they have shown.
 """
 
-import _thread
 import os
 import signal
 import threading
@@ -18,6 +17,7 @@ from coord.core.pauses import HostOffset
 from coord.errors import InvalidArgument
 from coord.interfaces import MemberMs
 from coord.system.clock import SystemClock, device_clock_ns, steady_ns
+from coord.system.threads import LastingThread
 
 VARIABLE = "COORD_HOST_CLOCK"
 RTC_FILE = "/sys/class/rtc/rtc0/since_epoch"
@@ -121,32 +121,29 @@ class DeviceClock(HostClock):
         self._file = self._open()
         self._regularly = regularly
         self._requests: SimpleQueue[threading.Event] = SimpleQueue()
-        self._threads: dict[int, object] = {}
-        """By pid. Unlike a lock, `setdefault` is safe in a signal handler and after a fork."""
+        self._reader = LastingThread(self._run)
+        self._reader_pid = 0
+        """The process that last tried to start the reader."""
         self._retry_ns = 0
         self._closed = False
 
     def keep_reading(self) -> None:
-        pid, claim = os.getpid(), object()
-        if pid in self._threads or self._boot_ns() < self._retry_ns:
+        if self._reader.alive or self._closed or self._boot_ns() < self._retry_ns:
             return
-        if self._threads.setdefault(pid, claim) is not claim:
-            return
+        has_died, self._reader_pid = self._reader_pid == os.getpid(), os.getpid()
         self._requests = SimpleQueue()
-        try:
-            # Thread.start() would wait for the thread, forever if that finds no memory.
-            _thread.start_new_thread(self._run, ())
-        except RuntimeError:  # Waiting for the device is better than missing a pause.
-            self.finish_reading(self.begin_reading(), self._read_ns)
+        if not self._reader.keep_alive() or has_died:
+            # Waiting for the device is better than missing a pause.
             self._retry_ns = self._boot_ns() + pauses.READ_EVERY_NS
-            del self._threads[pid]
+            self.finish_reading(self.begin_reading(), self._read_ns)
 
     def refresh(self, timeout_s: float = FAST_NS / SECOND_NS) -> None:
         done, is_fast = threading.Event(), not self.lag_ms()
         self.keep_reading()
-        if os.getpid() in self._threads and (is_fast or self._requests.empty()):
+        if self._reader.alive and (is_fast or self._requests.empty()):
             self._requests.put(done)
             done.wait(timeout_s if is_fast else 0)
+        self.keep_reading()  # A new reader may have died.
 
     def close(self) -> None:
         self._closed = True

@@ -11,7 +11,6 @@ every line but the first of a message begins with a marker, as does every line o
 Standard library only, because the agent's parent and guardians run without site-packages.
 """
 
-import _thread
 import atexit
 import contextvars
 import faulthandler
@@ -27,6 +26,8 @@ from contextlib import suppress
 from functools import partial
 
 from coord.system import journal
+from coord.system.clock import sleep
+from coord.system.threads import LastingThread, start_thread
 
 QUEUE_MAX = 1024
 LINE_MAX = 1 << 15
@@ -38,6 +39,7 @@ CONTINUED = "| "
 FLUSH_S = 1.0
 """How long a process that is exiting waits for its last lines."""
 FORK_S = 0.01
+RETRY_S = 0.1
 DROPPED = "%d log lines were dropped because the log was blocked or not writable"
 _CONTROL = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 """What ends a line, steers a terminal or changes the direction of text."""
@@ -66,6 +68,7 @@ class LogQueue:
     def __init__(self, report: Callable[[int], object]) -> None:
         """`report` is called in that thread with the number of lines dropped since last time."""
         self._report = report
+        self._writer = LastingThread(self._run)
         self._reset()
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._reset)
@@ -73,7 +76,6 @@ class LogQueue:
     def _reset(self) -> None:
         self.dropped = self._reported = 0
         self._writes: SimpleQueue[Callable[[], object]] = SimpleQueue()
-        self._started = threading.Lock()
         self._thread: int | None = None
 
     def put(self, write: Callable[[], object], lines: int = 1) -> None:
@@ -81,33 +83,31 @@ class LogQueue:
             self.dropped += lines
         else:
             self._writes.put(write)
-        if self._started.acquire(blocking=False):
-            try:
-                # Thread.start() would wait for the thread, forever if that finds no memory.
-                _thread.start_new_thread(self._run, ())
-            except (RuntimeError, MemoryError):
-                self._started.release()
+        self._writer.keep_alive()
 
     def in_writer(self) -> bool:
         return threading.get_ident() == self._thread
 
     def flush(self, timeout_s: float = FLUSH_S) -> None:
         """Waits until everything queued so far is written, at most for the timeout."""
-        if self._started.locked() and not self.in_writer() and self._writes.qsize() <= QUEUE_MAX:
+        if self._writer.alive and not self.in_writer() and self._writes.qsize() <= QUEUE_MAX:
             written = threading.Event()
             self._writes.put(written.set)
             written.wait(timeout_s)
 
     def flush_at_exit(self) -> None:
         """As `flush`. If no thread could be started, writes in the calling one."""
-        while not self._started.locked() and not self._writes.empty():
+        while not self._writer.alive and not self._writes.empty():
             self._write_next()
         self.flush()
 
     def _run(self) -> None:
         self._thread = threading.get_ident()
-        while True:
-            self._write_next()
+        try:
+            while True:
+                self._write_next()
+        finally:
+            self._thread = None
 
     def _write_next(self) -> None:
         try:
@@ -158,7 +158,7 @@ class Output(logging.Handler):
             self._captured, pipe = os.pipe()
             for end in (self._captured, pipe):
                 os.set_blocking(end, False)
-            _thread.start_new_thread(self._relay, (self._captured,))
+            start_thread(partial(self._relay, self._captured), "log-relay")
             os.dup2(pipe, descriptor)
             if faulthandler.is_enabled():
                 faulthandler.enable(self._target)
@@ -171,8 +171,11 @@ class Output(logging.Handler):
 
     def _relay(self, captured: int) -> None:
         while True:
-            select.select([captured], [], [])
-            self.copy_from(captured)
+            with suppress(MemoryError):
+                select.select([captured], [], [])
+                self.copy_from(captured)
+                continue
+            sleep(RETRY_S)
 
     def copy_from(self, pipe: int, marker: str = "") -> None:
         """Queues what can be read from a non-blocking pipe. Another program's needs a `marker`."""

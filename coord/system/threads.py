@@ -1,17 +1,33 @@
-"""Starts threads ahead of their use."""
+"""Starts threads so that a shortage of memory or threads cannot hang their caller.
 
+The kernel may create a thread that then finds no memory for its first Python frame, and dies.
+`Thread.start()` waits for it for ever, and `_thread.start_new_thread` reports nothing. Python does
+release the function that it was to run, so a weak reference to that shows the thread's death.
+"""
+
+import _thread
 import os
-import signal
+import sys
 import threading
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+import weakref
+from collections.abc import Callable
+from functools import partial
+from typing import Any
 
-from coord.errors import Fatal
-from coord.system.journal import as_error
+POLL_S = 0.002
+POLLS_MAX = 5000
+"""A tracer may keep a dead thread's function. Polls are counted, so that a pause is no timeout."""
 
-THREAD_START_TIMEOUT_S = 10
-"""How long to wait for threads to start. It takes milliseconds, even on a busy machine."""
+failed_starts = 0
+"""How often `start_thread` has failed in this process."""
+
+
+class NoThread(RuntimeError):
+    def __init__(self) -> None:
+        super().__init__(
+            "this process can start no more threads: is there memory left, and what do ulimit -u, "
+            "TasksMax or pids.max allow?"
+        )
 
 
 def thread_class() -> type[threading.Thread]:
@@ -19,46 +35,71 @@ def thread_class() -> type[threading.Thread]:
     return next(one for one in type(threading.main_thread()).mro() if one.__name__ == "Thread")
 
 
-def start_thread_pool(count: int, name: str) -> ThreadPoolExecutor:
-    """Returns a pool whose threads are all running, because starting them on demand could fail
-    later. Raises Fatal if they cannot be started now."""
-    pool, release = ThreadPoolExecutor(count, name), threading.Event()
+def start_thread(target: Callable[[], object], name: str) -> threading.Thread:
+    """Returns a daemon thread that is running `target`. After NoThread, `target` never runs."""
+    global failed_starts
     try:
-        with starting_threads():
-            for _ in range(count):
-                pool.submit(release.wait)
-    finally:
-        release.set()
-    return pool
-
-
-@contextmanager
-def starting_threads() -> Iterator[None]:
-    """Raises Fatal if the block cannot start its threads.
-
-    Python waits forever for a thread that the kernel created but that has no memory to run. If the
-    main thread hangs like that, the process exits with a message on standard error.
-    """
-    guarded = threading.current_thread() is threading.main_thread() and hasattr(signal, "SIGALRM")
-    if guarded:
-        before = signal.signal(signal.SIGALRM, _exit_without_thread)
-        signal.alarm(THREAD_START_TIMEOUT_S)
-    try:
-        yield
+        return _start(target, name)
     except (RuntimeError, MemoryError) as error:
-        raise Fatal(f"{NO_THREAD} ({error})") from error
+        failed_starts += 1
+        raise NoThread from error
+
+
+def _start(target: Callable[[], object], name: str) -> threading.Thread:
+    # The thread takes `decided` to run, and the caller takes it to give up.
+    decided, running = threading.Lock(), threading.Lock()
+    running.acquire()
+
+    def run() -> None:
+        if decided.acquire(blocking=False):
+            running.release()
+            target()
+
+    thread = thread_class()(target=run, name=name, daemon=True)
+    private: Any = thread
+    private._bootstrap = partial(private._bootstrap)
+    bootstrap = weakref.ref(private._bootstrap)
+    private._started.wait = lambda: None
+    try:
+        thread.start()
     finally:
-        if guarded:
-            signal.alarm(0)
-            signal.signal(signal.SIGALRM, before)
+        del private._bootstrap, private._started.wait
+    for _ in range(POLLS_MAX):
+        if running.acquire(timeout=POLL_S) or bootstrap() is None or sys.is_finalizing():
+            break
+    if decided.acquire(blocking=False):
+        if bootstrap() is None:  # `threading.enumerate` would list it as starting.
+            getattr(threading, "_limbo", {}).pop(thread, None)
+        raise RuntimeError("the new thread did not run")
+    return thread
 
 
-NO_THREAD = (
-    "this process can start no more threads: is there memory left, and what do ulimit -u, "
-    "TasksMax or pids.max allow?"
-)
+class LastingThread:
+    """A thread that is started again if it has died. It suits a caller that must never wait."""
 
+    def __init__(self, target: Callable[[], object]) -> None:
+        self._target = target
+        self._functions: dict[int, weakref.ref[Callable[[], object]]] = {}
+        """By pid, while the thread lives. Unlike a lock, `setdefault` is safe in a signal handler
+        and after a fork."""
 
-def _exit_without_thread(*_: object) -> None:
-    os.write(2, f"{as_error(NO_THREAD)}\n".encode())
-    os._exit(1)
+    @property
+    def alive(self) -> bool:
+        """It is running, or may be about to."""
+        function = self._functions.get(os.getpid())
+        return function is not None and function() is not None
+
+    def keep_alive(self) -> bool:
+        """Returns False if the thread is not alive and cannot be started now."""
+        if self.alive:
+            return True
+        pid = os.getpid()
+        try:
+            function = partial(self._target)
+            # The callback is written in C, so a thread without memory can still run it.
+            reference = weakref.ref(function, partial(self._functions.pop, pid))
+            if self._functions.setdefault(pid, reference) is reference:
+                _thread.start_new_thread(function, ())
+        except (RuntimeError, MemoryError):
+            return False
+        return True

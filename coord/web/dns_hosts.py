@@ -3,7 +3,6 @@
 Forwarders such as dnsmasq pass a CNAME on without following it, and so does the C library.
 """
 
-import _thread
 import asyncio
 import socket
 from collections.abc import Iterable
@@ -13,6 +12,7 @@ from ipaddress import IPv4Address, IPv6Address
 from typing import Final, TypeAlias
 
 from coord.net.addresses import is_loopback, parse_ip, split_address
+from coord.system.thread_pool import background
 
 FRESH_S: Final = 1.0
 """How long a result is used without another lookup."""
@@ -81,29 +81,19 @@ class HostCache:
 
     async def _refresh(self, host: str, entry: _Entry) -> None:
         loop = asyncio.get_running_loop()
-        result: asyncio.Future[tuple[Ip, ...] | None] = loop.create_future()
 
-        def finish(ips: tuple[Ip, ...] | None) -> None:
-            self._threads.release()
-            if not result.done():
-                result.set_result(ips)
-
-        def look_up() -> None:
+        def look_up() -> tuple[Ip, ...] | None:
             ips = _resolve(host)
             if ips and self._servers and not is_loopback(host):
                 # On Debian, a machine's own name has a loopback address.
                 ips = tuple(ip for ip in ips if not ip.is_loopback) or _own_address(self._servers)
-            with suppress(RuntimeError):  # The loop is closed.
-                loop.call_soon_threadsafe(finish, ips)
+            return ips
 
         await self._threads.acquire()
-        try:
-            # In the loop's own threads, a hung resolver would delay connections to other nodes,
-            # and the node's exit.
-            _thread.start_new_thread(look_up, ())
-        except (RuntimeError, MemoryError):
-            finish(None)
-        if (ips := await result) is not None:
+        # In the loop's own threads, a hung resolver would delay connections to other nodes.
+        lookup = loop.run_in_executor(background, look_up)
+        lookup.add_done_callback(lambda _: self._threads.release())
+        if (ips := await asyncio.shield(lookup)) is not None:
             entry.ips = ips
         entry.lookup, entry.expires_s = None, loop.time() + FRESH_S
         entry.settled.set()

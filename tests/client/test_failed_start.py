@@ -3,7 +3,6 @@
 import asyncio
 import itertools
 import signal
-import threading
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
@@ -43,8 +42,7 @@ async def leaves_nothing(cluster, member):
     assert member not in fork._users
 
     def left():
-        threads = [one for one in threading.enumerate() if one.name.startswith("coord-cred")]
-        return [*(asyncio.all_tasks() - tasks), *threads, *connections(cluster), *cluster.sessions]
+        return [*(asyncio.all_tasks() - tasks), *connections(cluster), *cluster.sessions]
 
     with suppress(TimeoutError):
         async with asyncio.timeout(10):

@@ -50,8 +50,7 @@ main(prog_name="coordd")
 @pytest.mark.parametrize("refused", ["with_error", "silently"])
 def test_a_node_that_cannot_start_threads_exits_with_an_error(tmp_path: Path, refused: str) -> None:
     cluster = LocalCluster(tmp_path, nodes=1)
-    soon = "from coord.system import threads; threads.THREAD_START_TIMEOUT_S = 1\n"
-    command = (sys.executable, "-c", soon + WITHOUT_THREADS, refused)
+    command = (sys.executable, "-c", WITHOUT_THREADS, refused)
     ended = subprocess.run(
         [*command, "--config", cluster.config, "--node", "n1"],
         capture_output=True,

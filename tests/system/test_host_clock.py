@@ -8,9 +8,10 @@ import pytest
 
 from coord.client.lease.ownership import Ownership
 from coord.errors import InvalidArgument
-from coord.system import host_clock
+from coord.system import host_clock, threads
 from coord.system.host_clock import HostClock, PauseMeter, member_clock
 from tests.support.client.trackers import primary
+from tests.support.shortages import lose_thread, refuse_thread
 from tools.polling import wait_for
 
 MS = 1_000_000
@@ -224,11 +225,9 @@ def test_a_device_that_was_replaced_is_opened_again(machine):
     wait_for(lambda: clock.member_ms() > 3_000_000)
 
 
-def test_a_process_that_can_start_no_thread_still_notices_a_pause(machine, monkeypatch):
-    def refuse(*_):
-        raise RuntimeError("can't start new thread")
-
-    monkeypatch.setattr(host_clock, "_thread", SimpleNamespace(start_new_thread=refuse))
+@pytest.mark.parametrize("start", [refuse_thread, lose_thread])
+def test_a_process_that_can_start_no_thread_still_notices_a_pause(machine, monkeypatch, start):
+    monkeypatch.setattr(threads, "_thread", SimpleNamespace(start_new_thread=start))
     clock = member_clock()
     (machine / "rtc").write_text("1800003600\n")
     wait_for(lambda: clock.member_ms() > 3_000_000)

@@ -50,7 +50,7 @@ async def find_cause(settings: MemberConfig, status: ExitStatus) -> ExitCause:
         if status.left_processes:
             return ExitCause(f"it went into the background and was killed; {FOREGROUND}")
         return ExitCause("it must keep running, in the foreground")
-    with suppress(OSError, RuntimeError):  # A timeout, or no thread can be started.
+    with suppress(OSError):  # Also a timeout.
         async with asyncio.timeout(scaled(TIMEOUT_S)):
             if fault := await in_file_thread(lambda: next(_faults(settings, status), "")):
                 return ExitCause(fault, observed=True)
@@ -66,7 +66,7 @@ async def find_server_cause(driver: DatabaseDriver) -> str:
         faults = (one for one in driver.start_faults() if one.fatal or one.summary)
         return next((one.summary or one.message for one in faults), "")
 
-    with suppress(OSError, RuntimeError):
+    with suppress(OSError):
         async with asyncio.timeout(scaled(SERVER_TIMEOUT_S)):
             if fault := await in_file_thread(find):
                 return fault

@@ -4,7 +4,6 @@ No line is dropped. A blocked journal blocks the server, as if that wrote there 
 guardian's event loop. Standard library only.
 """
 
-import _thread
 import logging
 import os
 import re
@@ -17,6 +16,7 @@ from typing import Final
 
 from coord.system import journal
 from coord.system.logqueue import LINE_MAX
+from coord.system.threads import NoThread, start_thread
 
 RELAY_VARIABLE: Final = "COORD_RELAY_LOG"
 """With this in a program's environment, the agent asks for the relay. Older guardians ignore it."""
@@ -60,8 +60,8 @@ class ServerLog:
         if self._writer is None:
             ends = os.pipe()
             try:
-                _thread.start_new_thread(self._relay, ends[:1])
-            except (RuntimeError, MemoryError):
+                start_thread(partial(self._relay, ends[0]), "server-log")
+            except NoThread:
                 for end in ends:
                     os.close(end)
                 return 2

@@ -187,7 +187,7 @@ class Witness:
             ]
             try:
                 await in_file_thread(registry.write, self._directory, copies)
-            except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
+            except OSError as error:
                 log.warning("cannot save the witness registrations: %s", error)
                 failure = error
         return failure

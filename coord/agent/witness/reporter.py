@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 from coord.agent.file_calls import in_file_thread
@@ -86,7 +86,7 @@ class Reporter:
         unfinished = [member for task, member in self._tasks.items() if task.cancel()]
         if self._state is not None:
             for member in unfinished:
-                await _in_thread(pending.keep, self._state, member)
+                await in_file_thread(pending.keep, self._state, member)
         await self._nodes.close()
 
     async def _deliver(self, member: MonitoredMember) -> None:
@@ -94,7 +94,11 @@ class Reporter:
         try:
             async with asyncio.timeout(TIMEOUT_S) as timeout:
                 await asyncio.wait({sending}, timeout=RETRY_S)
-                if state and not sending.done() and await _in_thread(pending.keep, state, member):
+                if (
+                    state
+                    and not sending.done()
+                    and await in_file_thread(pending.keep, state, member)
+                ):
                     timeout.reschedule(None)
                 ended = await sending
                 log.info(
@@ -104,7 +108,7 @@ class Reporter:
                 await asyncio.sleep(REPEAT_S)
                 await self._send_until_accepted(member)
             if state:
-                await _in_thread(pending.discard, state, member)
+                await in_file_thread(pending.discard, state, member)
         except TimeoutError:
             log.error("no node accepted the exit report for %s/%s", member.group, member.member)
         finally:
@@ -153,13 +157,4 @@ class Reporter:
         else:
             return bool(response.ended)
         await asyncio.sleep(pause_s)
-        return None
-
-
-async def _in_thread(
-    call: Callable[[Path, MonitoredMember], object], state: Path, member: MonitoredMember
-) -> object:
-    try:
-        return await in_file_thread(call, state, member)
-    except RuntimeError:  # No thread could be started. The report is sent all the same.
         return None

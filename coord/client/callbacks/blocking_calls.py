@@ -22,7 +22,8 @@ from coord.client.callbacks.scope import current_scopes, running_in
 from coord.client.callbacks.watchdog import exit_with_children
 from coord.errors import InvalidArgument
 from coord.system.logqueue import sdk_logger, sdk_queue
-from coord.system.threads import thread_class
+from coord.system.thread_pool import RETRY_S
+from coord.system.threads import NoThread, start_thread
 
 log = sdk_logger("coord.client.callbacks")
 
@@ -137,15 +138,13 @@ class CallbackThread:
     def __init__(self, name: str) -> None:
         self._name = name
         self._queue: CallQueue | None = None
+        self._thread: threading.Thread | None = None
 
     async def call(self, function: Callable[..., object], *args: object) -> None:
+        """Waits while no thread can be started, because a demotion must not be skipped."""
         if self._queue is None:
-            queue: CallQueue = SimpleQueue()
-            self._thread = thread_class()(
-                target=_serve, args=(queue,), name=self._name, daemon=True
-            )
-            self._thread.start()
-            self._queue = queue
+            self._queue = SimpleQueue()
+            self._start(self._queue)
         call = BlockingCall(function, *args)
         self._queue.put(call)
         await call.wait()
@@ -153,9 +152,19 @@ class CallbackThread:
     def stop(self) -> None:
         """Ends the thread after the queued calls. The next call starts another."""
         if self._queue is not None:
-            _stopped_threads.add(self._thread)
+            if self._thread is not None:
+                _stopped_threads.add(self._thread)
             self._queue.put(None)
             self._queue = None
+
+    def _start(self, queue: CallQueue) -> None:
+        try:
+            self._thread = start_thread(partial(_serve, queue), self._name)
+        except NoThread:
+            if not threading.main_thread().is_alive():  # None starts once the interpreter exits.
+                self._queue = None
+                raise
+            asyncio.get_running_loop().call_later(RETRY_S, self._start, queue)
 
 
 def _serve(queue: CallQueue) -> None:

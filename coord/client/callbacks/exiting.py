@@ -13,7 +13,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 from weakref import WeakValueDictionary
@@ -22,6 +22,8 @@ from coord.api.v1 import member_pb2
 from coord.client.callbacks.processes import Process
 from coord.client.transport.blocking import BlockingCaller
 from coord.system import sleep
+from coord.system.thread_pool import ThreadPool
+from coord.system.threads import start_thread
 
 TIMEOUT_S = 3.0
 """The longest delay of the exit, and so of the program's restart."""
@@ -33,7 +35,13 @@ INTERPRETER = "/proc/self/exe"
 PROGRAM = """
 import _thread, os, sys, time
 try:
-    _thread.start_new_thread(lambda: (time.sleep({timeout_s}), os._exit({status})), ())
+    timer = _thread.allocate_lock()
+    timer.acquire()
+    _thread.start_new_thread(
+        lambda: (timer.release(), time.sleep({timeout_s}), os._exit({status})), ()
+    )
+    if not timer.acquire(timeout={timeout_s}):  # The thread has found no memory.
+        os._exit({status})
     os.closerange(3, {descriptor})
     os.closerange({descriptor} + 1, 65536)
     sys.path[:] = sys.argv[1:]
@@ -88,7 +96,7 @@ def close_sessions(descriptor: int, killed: set[Process]) -> None:
         sessions = pickle.load(file)
     while any(child.is_running() for child in killed):
         sleep(POLL_S)
-    with ThreadPoolExecutor(CLOSING_MAX) as pool:
+    with ThreadPool(CLOSING_MAX, "closing") as pool:
         for session, caller in sessions:
             pool.submit(_close, session, caller)
 
@@ -101,10 +109,10 @@ def _close(session: bytes, caller: BlockingCaller) -> None:
         if caller.call(endpoint, request, TIMEOUT_S) is not None:
             closed.set()
 
-    attempts = [threading.Thread(target=attempt, args=(one,)) for one in caller.endpoints]
-    for thread in attempts:
+    attempts: list[threading.Thread] = []
+    for endpoint in caller.endpoints:
         if not closed.is_set():
-            thread.start()
-            thread.join(NEXT_NODE_S)
+            attempts.append(start_thread(partial(attempt, endpoint), "closing"))
+            attempts[-1].join(NEXT_NODE_S)
     while not closed.is_set() and any(thread.is_alive() for thread in attempts):
         sleep(POLL_S)

@@ -3,13 +3,14 @@
 The code may block the event loop, so a thread does the checks. `overdue.py` has the rules.
 """
 
-import _thread
+import asyncio
 import atexit
 import os
 import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import dataclass
 from typing import NoReturn, Protocol
 
@@ -17,6 +18,7 @@ from coord.client.callbacks.exiting import replace_process
 from coord.client.callbacks.processes import Process, descendants, kill_trees
 from coord.system import monotonic_s
 from coord.system.logqueue import sdk_logger, sdk_queue, stderr
+from coord.system.threads import LastingThread
 
 log = sdk_logger("coord.client.callbacks")
 
@@ -92,6 +94,7 @@ class CallbackWatchdog:
     """Use the instance `watchdog`. Its thread starts with the first call."""
 
     def __init__(self) -> None:
+        self._thread = LastingThread(self._run)
         self._reset()
         if hasattr(os, "register_at_fork"):
             os.register_at_fork(after_in_child=self._reset)
@@ -102,18 +105,22 @@ class CallbackWatchdog:
         self._due: dict[float, set[Watched]] = {}
         """By the time of their next check, so that a frequent one does not visit all others."""
         self._changed = threading.Event()
-        self._started = threading.Lock()
+        self._check_everything = False
+        self._has_run = False
 
     def watch(self, watched: Watched) -> None:
         """Checks it now, and from then on as it asks."""
         self._watched.setdefault(watched, _Times(monotonic_s()))
         self._requested.add(watched)
         self._changed.set()
-        if self._started.acquire(blocking=False):
-            try:
-                _thread.start_new_thread(self._run, ())  # Unlike Thread.start(), it never waits.
-            except (RuntimeError, MemoryError):  # The next call tries again.
-                self._started.release()
+        if not (self._has_run and self._thread.alive):
+            self._start()
+
+    def _start(self) -> None:
+        """Keeps trying, because no further call of `watch` may come."""
+        self._thread.keep_alive()
+        if not self._has_run and (loop := asyncio._get_running_loop()):
+            loop.call_later(ALIGN_S, self._start, context=Context())
 
     def forget(self, watched: Watched) -> None:
         if times := self._watched.pop(watched, None):
@@ -123,14 +130,24 @@ class CallbackWatchdog:
         return [process for watched in self._watched.copy() for process in watched.processes()]
 
     def _run(self) -> None:
+        pause = threading.Lock()  # gevent may have replaced `sleep`.
+        pause.acquire()
+        self._has_run = True
         while True:
-            self._changed.clear()
-            due_s = self._check_all()
-            threading.Event().wait(CHECK_MS / 1000)  # gevent may have replaced `sleep`.
-            self._changed.wait(None if due_s is None else due_s - monotonic_s())
+            try:
+                self._changed.clear()
+                due_s = self._check_all()
+                pause.acquire(timeout=CHECK_MS / 1000)
+                self._changed.wait(None if due_s is None else due_s - monotonic_s())
+            except Exception:  # For lack of memory. Some checks may not have been scheduled.
+                pause.acquire(timeout=ALIGN_S)
+                self._check_everything = True
 
     def _check_all(self) -> float | None:
         """Returns when the next check is due."""
+        if self._check_everything:
+            self._requested.update(self._watched.copy())
+            self._check_everything = False
         now_s, due = monotonic_s(), self._requested.copy()
         self._requested -= due
         for at_s in [at_s for at_s, waiting in self._due.items() if at_s <= now_s or not waiting]:

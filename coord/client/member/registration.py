@@ -14,6 +14,8 @@ from coord.interfaces import RandomSource
 from coord.system import SystemRandomSource
 from coord.system.files import write_atomically
 from coord.system.logqueue import sdk_logger
+from coord.system.thread_pool import in_background
+from coord.system.threads import NoThread
 
 log = sdk_logger("coord.client.joining")  # Logger names are public and do not follow file names.
 
@@ -70,7 +72,7 @@ class Registration:
             return
         request = self._open_request
         try:
-            state = json.loads(await asyncio.to_thread(self._read, self._file))
+            state = json.loads(await in_background(self._read, self._file))
             if (state["group"], state["member"]) != (request.group, request.member):
                 return
             if (stored := state.get("cluster")) and not self._cluster.restore(stored):
@@ -174,16 +176,16 @@ class Registration:
             stored = latest
             try:
                 await self._store(path, stored)
-            except (OSError, RuntimeError) as error:  # RuntimeError: no thread could be started.
+            except (OSError, NoThread) as error:
                 log.warning("the member's state file cannot be written: %s", error)
 
     async def _store(self, path: Path, text: str) -> None:
         try:
-            await asyncio.to_thread(self._write, path, text)
-        except RuntimeError:
+            await in_background(self._write, path, text)
+        except NoThread:
             if not self._has_stopped or threading.main_thread().is_alive():
                 raise
-            # Thread pools refuse work once the interpreter exits, as in an `atexit` handler.
+            # No thread starts once the interpreter exits, as in an `atexit` handler.
             self._write(path, text)
 
     def _encode(self) -> str:

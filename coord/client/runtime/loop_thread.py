@@ -9,13 +9,15 @@ import asyncio
 import os
 from collections.abc import Coroutine
 from concurrent.futures import CancelledError, Future
+from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 from coord.client.runtime.fork import require_usable_grpc
 from coord.client.runtime.green_threads import new_native_loop
 from coord.errors import Unavailable
 from coord.system import monotonic_s
-from coord.system.threads import thread_class
+from coord.system.threads import NoThread, start_thread
 
 Result = TypeVar("Result")
 
@@ -35,8 +37,8 @@ def shared_loop() -> asyncio.AbstractEventLoop:
         created: Future[asyncio.AbstractEventLoop] = Future()
         if _loops.setdefault(pid, created) is created:
             try:
-                thread_class()(target=_run, args=(created,), name=THREAD_NAME, daemon=True).start()
-            except RuntimeError as error:  # No thread could be started. The next call tries again.
+                start_thread(partial(_run, created), THREAD_NAME)
+            except NoThread as error:  # The next call tries again.
                 _loops.pop(pid).set_exception(error)
         return _loops.get(pid, created).result()
     return _loops[pid].result()
@@ -51,7 +53,9 @@ def _run(created: Future[asyncio.AbstractEventLoop]) -> None:
     if isinstance(loop, asyncio.BaseEventLoop):
         vars(loop)["time"] = monotonic_s  # A test that freezes time must not stop heartbeats.
     created.set_result(loop)
-    loop.run_forever()
+    while True:
+        with suppress(MemoryError):
+            loop.run_forever()
 
 
 class LoopCalls:

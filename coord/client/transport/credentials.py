@@ -5,9 +5,7 @@ opened when a lease is at risk, and a hung or failing disk must not delay it or 
 """
 
 import asyncio
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import TypeVar
@@ -19,6 +17,7 @@ from coord.client.transport.tls_files import TlsFiles
 from coord.errors import InvalidArgument
 from coord.system import SystemClock, monotonic_s
 from coord.system.logqueue import sdk_logger
+from coord.system.thread_pool import in_background
 from coord.tls.expiry import file_warnings
 
 log = sdk_logger("coord.client")
@@ -154,16 +153,13 @@ def _warn_of_expiry(tls: Tls, _files: TlsFiles, _day: int) -> None:
 
 async def _in_thread(read: Callable[[], Result]) -> Result:
     """Unlike `asyncio.to_thread`, a call that never returns does not keep the process alive."""
-    future: Future[Result] = Future()
 
-    def run() -> None:
-        if future.set_running_or_notify_cancel():
-            try:
-                future.set_result(read())
-            except Exception as error:
-                future.set_exception(error)
-            except BaseException as error:  # SystemExit would stop the event loop.
-                future.set_exception(RuntimeError(f"the token function raised {error!r}"))
+    def run() -> Result:
+        try:
+            return read()
+        except Exception:
+            raise
+        except BaseException as error:  # SystemExit would stop the event loop.
+            raise RuntimeError(f"the token function raised {error!r}") from None
 
-    threading.Thread(target=run, name="coord-credentials", daemon=True).start()
-    return await asyncio.wrap_future(future)
+    return await in_background(run)

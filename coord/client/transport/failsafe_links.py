@@ -23,6 +23,7 @@ from coord.interfaces import RandomSource
 from coord.net.addresses import join_address
 from coord.net.grpc_events import stop_server
 from coord.net.sockets import NOT_LOCAL, bind
+from coord.system.thread_pool import in_background
 
 AnswerPromise: TypeAlias = Callable[[Peer, failsafe_pb2.PromiseRequest], str]
 """Handles an authenticated request. Returns why it is refused, or nothing."""
@@ -103,7 +104,7 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
         self, cluster_id: str, nodes: Iterable[str], inherited: Endpoint | None
     ) -> tuple[FailsafeListener, Endpoint]:
         if inherited is None:
-            self._key, self._certificate = await asyncio.to_thread(certificate.create)
+            self._key, self._certificate = await in_background(certificate.create)
         else:
             self._key = inherited.key.encode()
             self._certificate = bytes.fromhex(inherited.certificate)

@@ -7,13 +7,14 @@ back in place without a reboot goes unnoticed here; only the lineage record reve
 
 import hashlib
 import os
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from coord.agent.databases.storage.flags import Flag
 from coord.system.process import boot_id
+from coord.system.thread_pool import ThreadPool
 
 TOLERANCE_NS: Final = 50_000_000
 """The allowed difference between the file's change time and the time stored in it."""
@@ -66,7 +67,7 @@ class Marker:
 
     def __init__(self, data: Path) -> None:
         self._data = data
-        self._thread = ThreadPoolExecutor(1, "continuity")
+        self._thread = ThreadPool(1, "continuity").started()
         self._writing: Future[None] | None = None
         """The last write. There is at most one at a time, and none is queued."""
 

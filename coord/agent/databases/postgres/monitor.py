@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -16,6 +15,7 @@ from coord.agent.settings import Identity
 from coord.core.replication import Replication
 from coord.errors import CoordError
 from coord.interfaces import Clock
+from coord.system.thread_pool import ThreadPool
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
@@ -37,7 +37,7 @@ class Context:
     restart: Callable[[str], None]
     set_not_serving: Callable[[str], None]
     volumes: Volumes
-    _writer: ThreadPoolExecutor = field(default_factory=lambda: ThreadPoolExecutor(1))
+    _writer: ThreadPool = field(default_factory=lambda: ThreadPool(1, "writer").started())
 
     async def write(self, change: Callable[[], None]) -> None:
         """Changes files in the order of the calls, in a thread: fsync should delay no other job."""

@@ -10,7 +10,6 @@ import asyncio
 import fcntl
 import os
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
@@ -26,6 +25,7 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError, Unavailable
 from coord.net.addresses import validate_address
+from coord.system.thread_pool import ThreadPool
 
 __all__ = [
     "MYSQL",
@@ -50,7 +50,7 @@ class DataDirectory:
         self._settings = settings
         self._layout = layout
         # One thread: the work of a cancelled call ends before that of the next one begins.
-        self._thread = ThreadPoolExecutor(1, "data-directory")
+        self._thread = ThreadPool(1, "data-directory")
         self._too_small: dict[Path, int] = {}
         """The free space of each disk that a failed copy filled. The next copy waits for more."""
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.interfaces import Clock, NodeMs
+from coord.system.threads import start_thread
 
 INTERVAL_S: Final = 0.5
 
@@ -38,7 +39,7 @@ class DiskProbe:
         self._test: _Test | None = None
         """The one in progress."""
         self._closed = threading.Event()
-        threading.Thread(target=self._run, name="disk-probe", daemon=True).start()
+        start_thread(self._run, "disk-probe")
 
     def silence(self) -> tuple[int, Path | None]:
         """For how many ms a disk has completed nothing, and its directory. Uses no disk."""

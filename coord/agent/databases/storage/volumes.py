@@ -9,8 +9,8 @@ import asyncio
 import errno
 import logging
 import os
-import threading
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -20,6 +20,7 @@ from coord.agent.databases.storage.files import FREE_BYTES_MIN
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.errors import CoordError
 from coord.interfaces import Clock, NodeMs
+from coord.system.thread_pool import background
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
@@ -57,7 +58,7 @@ class Volumes:
         self.warnings: list[StatusWarning] = []
         """At most one, for a volume with little space. The test's thread replaces the list and
         never changes it, so readers need no lock."""
-        self._thread: threading.Thread | None = None
+        self._testing: Future[str] | None = None
         """The last test that `problem` started. It starts no other while this one hangs on a
         disk."""
         self._test_at_ms = self._search_at_ms = NodeMs(0)
@@ -69,9 +70,10 @@ class Volumes:
     @property
     def problem(self) -> str:
         """The result of the last test. Reading it starts the next one when that is due."""
-        if self._now() >= self._test_at_ms and not (self._thread and self._thread.is_alive()):
-            self._thread = threading.Thread(target=self.test, daemon=True)
-            self._thread.start()
+        if self._now() >= self._test_at_ms and (self._testing is None or self._testing.done()):
+            if self._testing and (error := self._testing.exception()):
+                log.error("cannot test the database's volumes: %r", error)
+            self._testing = background.submit(self.test)
         return self._problem
 
     async def may_drop_standby(self) -> bool:

@@ -14,7 +14,6 @@ from typing import Any, Final, NoReturn
 import pymysql
 
 from coord.agent.databases.mysql.config.configuration import SOCKET
-from coord.agent.databases.mysql.server.connections import in_daemon_thread
 from coord.agent.databases.mysql.server.local import Server
 from coord.agent.databases.mysql.server.mysql_server import NOT_CLONED, OTHER_ENGINE
 from coord.agent.databases.sessions.client_sessions import AGENT_NAME
@@ -23,6 +22,7 @@ from coord.interfaces import Clock
 from coord.sqldump import programs, tables, views
 from coord.sqldump.session import DumpError, Name, Session, identifier, literal
 from coord.sqldump.tables import Column, Table
+from coord.system.thread_pool import in_background
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.agent")
@@ -80,7 +80,7 @@ class CopyCheck:
                 self._refused = {}
             elif began_ms >= due_ms - SHARE * BURST_MS:
                 try:
-                    self._refused = await in_daemon_thread(partial(self._search, self._login()))
+                    self._refused = await in_background(self._search, self._login())
                 except (pymysql.Error, OSError, ValueError) as error:
                     log.debug("cannot search for objects that cannot be copied: %s", error)
                 due_ms = max(due_ms, began_ms) + SHARE * min(self._now() - began_ms, 5 * BURST_MS)

@@ -10,7 +10,6 @@ import asyncio
 import json
 import logging
 from collections.abc import AsyncIterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -34,6 +33,7 @@ from coord.agent.databases.storage import files
 from coord.agent.databases.storage.flags import Flag
 from coord.errors import StorageError, Unavailable
 from coord.interfaces import Clock
+from coord.system.thread_pool import ThreadPool
 
 log = logging.getLogger("coord.agent")
 
@@ -112,7 +112,7 @@ class Events:
         self._saved: Record | None = None
         """The record on disk. It differs from `_record` at most in an earlier position, which only
         makes a promotion read more of the log. None if it is unknown."""
-        self._writer = ThreadPoolExecutor(1)
+        self._writer = ThreadPool(1, "events")
         """One thread, so that a cancelled write cannot replace the next role's record."""
         self._watching = asyncio.Lock()
         """Keeps a standby from saving a position of the binary log while that log is replaced."""

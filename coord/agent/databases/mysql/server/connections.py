@@ -5,8 +5,7 @@ import ssl
 import struct
 import threading
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pymysql
 from pymysql.constants import CLIENT, COMMAND, CR, ER, SERVER_STATUS
@@ -17,6 +16,7 @@ from coord.agent.databases.passwords import Passwords
 from coord.agent.databases.sessions.client_sessions import AGENT_NAME
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
+from coord.system.thread_pool import background
 from coord.system.timeouts import scaled
 
 CONNECT_TIMEOUT_S: Final = 3
@@ -31,7 +31,6 @@ DUMP_NON_BLOCK: Final = 1
 MAX_DUMP_OFFSET: Final = 2**32 - 1
 
 Row = dict[str, Any]
-T = TypeVar("T")
 
 
 def error_number(error: Unavailable) -> int:
@@ -48,23 +47,6 @@ def rejected(error: Unavailable) -> bool:
     """Whether the server answered with an error, as opposed to a connection failure."""
     number = error_number(error)
     return number >= 1000 and not 2000 <= number < 3000
-
-
-async def in_daemon_thread(run: Callable[[], T], finish: Callable[[], None] = lambda: None) -> T:
-    """The thread calls `finish` even if a cancellation has kept it from calling `run`."""
-    future: Future[T] = Future()
-
-    def work() -> None:
-        try:
-            if future.set_running_or_notify_cancel():
-                future.set_result(run())
-        except Exception as error:
-            future.set_exception(error)
-        finally:
-            finish()
-
-    threading.Thread(target=work, daemon=True).start()
-    return await asyncio.wrap_future(future)
 
 
 class Connections:
@@ -150,9 +132,9 @@ class Connections:
     async def _in_thread(
         self, endpoint: str, run: Callable[[], list[list[Row]]]
     ) -> list[list[Row]]:
-        """Run a query in its own daemon thread.
+        """Run a query in a thread that nothing else waits for.
 
-        A cancelled query keeps its thread until it times out. In a shared pool, one hung peer
+        A cancelled query keeps its thread until it times out. In a small pool, one hung peer
         would therefore block the queries to all other servers, and the agent's exit.
         """
         slots = self._slots.setdefault(endpoint, threading.Semaphore(MAX_ACTIVE_PER_ENDPOINT))
@@ -160,8 +142,10 @@ class Connections:
             raise Unavailable(
                 f"{endpoint}: {MAX_ACTIVE_PER_ENDPOINT} earlier queries are unanswered"
             )
+        query = background.submit(run)
+        query.add_done_callback(lambda _: slots.release())
         try:
-            return await in_daemon_thread(run, slots.release)
+            return await asyncio.wrap_future(query)
         except pymysql.Error as error:
             number = error.args[0] if error.args and isinstance(error.args[0], int) else 0
             tls = {"tls": "failed"} if isinstance(error.__context__, ssl.SSLError) else {}

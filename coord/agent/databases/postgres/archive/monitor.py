@@ -3,7 +3,6 @@
 import asyncio
 import logging
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from typing import Final, TypeVar
 
@@ -27,6 +26,7 @@ from coord.agent.databases.storage.flags import Flag
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.errors import CoordError, StorageError, Unavailable
 from coord.interfaces import NodeMs
+from coord.system.thread_pool import ThreadPool
 
 log = logging.getLogger("coord.agent")
 
@@ -50,7 +50,7 @@ class ArchiveMonitor(Monitor):
         super().__init__()
         self._context = context
         self._server = context.server
-        self._thread = ThreadPoolExecutor(1, "wal-archive")
+        self._thread = ThreadPool(1, "wal-archive")
         self._session = SqlSession(context.server)
         self._remote = SqlSession(context.server)
         """On a standby: the session with the server that it follows."""
