@@ -30,6 +30,7 @@ from coord.system.files import is_special
 from coord.system.imports import without_collection
 from coord.system.journal import as_error
 from coord.system.logqueue import stderr
+from coord.system.memory import lock_used_memory
 from coord.system.terminal import HELP_OPTIONS, echo, fit, terminal_width
 
 if TYPE_CHECKING:
@@ -129,6 +130,7 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
     activation = wait_until_active(
         watchdog=device, required=agent_config.watchdog == WatchdogMode.REQUIRED
     )
+    lock_used_memory()
     stderr.capture()
     return asyncio.run(_serve(agent_config, activation))
 

@@ -60,6 +60,7 @@ from coord.agent.process.procfs import kill_tree, orphans
 from coord.agent.process.watchdog import WatchdogDevice
 from coord.system import steady_ns
 from coord.system.logqueue import stderr
+from coord.system.memory import lock_memory
 
 CHANNEL = "COORD_AGENT_PARENT"
 """The environment variable with the descriptor of the agent's socket to this process."""
@@ -128,6 +129,7 @@ class Parent:
         signal_fd = open_signal_pipe()
         self._poll.register(signal_fd, select.POLLIN)
         self._start_agent()
+        lock_memory()  # This process feeds the watchdog, and kills for a guardian that is late.
         while self._exit_code is None or self._agent or self._next or self._guardians:
             for ready, _ in self._poll.poll(self._poll_timeout_ms()):
                 if ready == signal_fd:

@@ -16,6 +16,7 @@ from coord.agent.config.load import AgentConfig
 from coord.agent.file_calls import in_file_thread
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import name_for
+from coord.agent.process.guardian import PROTECTED_VARIABLE
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.net.addresses import join_address
 from coord.router.launch import Launch
@@ -94,4 +95,5 @@ class ManagedRouter:
 
     def _start(self, processes: GuardianClient) -> GuardedProcess:
         command = (sys.executable, "-m", "coord.router.main", str(self._settings.state))
-        return processes.run(command, {}, main=True, stop=(signal.SIGTERM, STOP_TIMEOUT_MS))
+        env = {PROTECTED_VARIABLE: "1"}
+        return processes.run(command, env, main=True, stop=(signal.SIGTERM, STOP_TIMEOUT_MS))

@@ -22,6 +22,7 @@ from coord.router.proxy import Proxy
 from coord.router.router import Router, first_of
 from coord.router.settings import RouterSettings
 from coord.system.events import wait_at_most
+from coord.system.memory import lock_used_memory
 from coord.system.service_manager import ServiceManager
 
 log = logging.getLogger("coord.router")
@@ -42,6 +43,7 @@ async def run_router(
     reloads: Reloads | None = None,
 ) -> None:
     """Runs until `stop` is set. Raises CoordError if the router cannot start."""
+    lock_used_memory()
     async with AsyncExitStack() as stack:
         stack.callback(os.close, _lock_state(settings))
         router = Router(settings, nodes)

@@ -5,7 +5,6 @@ behind, because they cannot leave the cgroup. An empty cgroup therefore proves t
 exited, even if no process observed it.
 """
 
-import hashlib
 import os
 import select
 from contextlib import suppress
@@ -19,6 +18,8 @@ POLL_MS = 10
 
 
 def name_for(state: Path) -> str:
+    import hashlib  # It loads OpenSSL, which a guardian would lock in memory.
+
     return f"coord-{hashlib.sha256(os.fsencode(state)).hexdigest()[:16]}"
 
 

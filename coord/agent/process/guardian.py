@@ -10,7 +10,8 @@ gone (see `parent.py`), it stops the program gracefully and has its exit reporte
 agent shortly before the deadline, so that the parent replaces it.
 
 The logic is in `jobs.py`. This module does the I/O, and blocks only in its one `poll`, and
-briefly for the thread that reads the host clock.
+briefly for the thread that reads the host clock. Its memory is locked, so that a kill waits for no
+disk on a host that is short of memory. It must therefore import nothing after its start.
 
 The guardian runs without site-packages. It keeps running during an upgrade, so the keys of its
 protocol must stay the same between releases. Messages are lines of JSON; `->` is from the agent:
@@ -34,9 +35,10 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
     -> {"epitaph": {...}}
           the exit report (witness/exit_report.py), or null if none is needed
     <- {"held": {"bequest", "fuse", "margin_ms", "host", "epitaph", "main": [ID, PID], "how",
-                 "last": ID, "guardian": PID, "version": N}}
+                 "last": ID, "guardian": PID, "version": N, "memory_locked": bool}}
           the first message: what the previous agent stored, the running program, the last
-          program's exit status ("how") and the highest ID so far ("last")
+          program's exit status ("how") and the highest ID so far ("last"). Older guardians omit
+          the last key, and lock nothing.
     <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
     <- {"ran": ID, "pid": PID}
     <- {"ended": ID, "how": "exit code 1", "left": bool}     see `ExitStatus`; "left" is optional
@@ -80,6 +82,7 @@ from coord.agent.process.server_log import RELAY_VARIABLE, ServerLog
 from coord.system import journal, steady_ns
 from coord.system.host_clock import read_host_clock
 from coord.system.logqueue import Output, stderr, stdout
+from coord.system.memory import drop_unit_protection, lock_memory, lock_used_memory
 
 LINE_MAX = 1 << 20
 NOT_RUN = 127
@@ -93,6 +96,9 @@ DONE = "done"
 exited, and no agent can take over any more."""
 EXIT_REPORT_VARIABLE = "COORD_EPITAPH"
 """Passes the exit report to `python -m coord.agent.last_word`. The name is permanent."""
+PROTECTED_VARIABLE = "COORD_PROTECTED"
+"""With this in its environment, a process of coord's own keeps the agent's protection from a
+shortage of memory. Older guardians ignore it."""
 
 
 class Guardian:
@@ -116,6 +122,7 @@ class Guardian:
         self._armed: KillDeadline | None = None
         self._unsent = False
         """`_armed` has yet to be sent, because the parent's socket buffer was full."""
+        self._memory_locked = lock_memory()
 
     def serve(self) -> dict[str, Any] | None:
         """Runs until no agent can take over and all processes have exited. Returns the exit report
@@ -193,7 +200,7 @@ class Guardian:
         connection.setblocking(False)
         self._agent = connection
         self._poll.register(connection, select.EPOLLIN)
-        self._jobs.connect()
+        self._jobs.connect(memory_locked=self._memory_locked)
 
     def _read_agent(self) -> bool:
         """False if there was nothing to read."""
@@ -240,6 +247,8 @@ class Guardian:
             if guarded:
                 self._cgroup.enter()
             reset_signals()
+            if PROTECTED_VARIABLE not in env:
+                drop_unit_protection(is_main=main)
             if not (main and self._stdin):
                 os.dup2(os.open(os.devnull, stop_order.STDIN_FLAGS), 0)
             if journal.IN_USE:
@@ -287,6 +296,8 @@ class Guardian:
             with suppress(OSError):
                 self._parent.send(packet, socket.MSG_DONTWAIT)
                 self._unsent = False
+            if deadline and self._memory_locked:
+                lock_used_memory()  # New heap and the stacks of new threads could be swapped out.
 
 
 def main(options: str) -> NoReturn:

@@ -103,10 +103,25 @@ class GuardianClient:
         """The latest message of each kind that sets state. They are replayed to a new guardian."""
         self.guardian = 0
         """The guardian's pid."""
+        self._memory_locked: bool | None = None
+        """None for a guardian of an earlier release."""
 
     def stops_in_order(self) -> bool:
         """False for a guardian of an earlier release, which a reload does not replace."""
         return self._version >= 3
+
+    def warn_unless_memory_locked(self, member: str) -> None:
+        if self._memory_locked:
+            return
+        cause, remedy = "is of an earlier release, and does not lock", "Restart the service"
+        if self._memory_locked is not None:
+            cause = "may not lock all of"
+            remedy = "Use coord's systemd unit, or start the agent with `ulimit -l unlimited`"
+        log.warning(
+            "the guardian of %s %s its memory. If this host runs short of memory, it can kill the "
+            "program too late, so that two primaries work at once. %s",
+            *(member, cause, remedy),
+        )
 
     async def open(self) -> Handoff | None:
         """Connects. Returns the previous agent's state, if there is a session to take over."""
@@ -290,6 +305,7 @@ class GuardianClient:
                 stored: dict[str, Any] = json.loads(line)["held"]
                 self.guardian = stored["guardian"]
                 self._connected, self._version = True, stored.get("version", 1)
+                self._memory_locked = stored.get("memory_locked")
                 self._ids = itertools.count(max(next(self._ids), stored["last"] + 1))
                 return reader, stored
             # The guardian was exiting. The parent will start another.

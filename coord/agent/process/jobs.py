@@ -137,7 +137,7 @@ class Jobs:
         """The agent has started the demotion hook itself."""
         self._handoff: dict[str, Any] | None = None
 
-    def connect(self) -> None:
+    def connect(self, *, memory_locked: bool = True) -> None:
         self._connected, self._enforced = True, None
         deadline = self._deadline
         stored = {
@@ -151,6 +151,7 @@ class Jobs:
             "how": self._last_result,
             "epitaph": self.exit_report,
             "guardian": self._host.pid,
+            "memory_locked": memory_locked,
         }
         self._host.send({"held": stored})
 

@@ -78,7 +78,8 @@ def lock(
     after "--", directly before COMMAND.
 
     The command and all its descendants are dead before the lease ends, even if coordctl is killed
-    or frozen, or no node is reachable. The command is never restarted.
+    or frozen, or no node is reachable. The command is never restarted. On a host that is short of
+    memory, the kill can come late unless coordctl may lock 64 MiB: see `ulimit -l`.
 
     It inherits stdin, stdout and stderr, but no controlling terminal. It gets the fencing token in
     COORD_TERM, and the agent's other variables. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and
