@@ -106,6 +106,7 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
     # gRPC takes a third of a second to import. `status` is polled often and must not load it.
     with without_collection():
         from coord.agent.parent_client import wait_until_active
+        from coord.agent.reload_checks import check_reload
         from coord.agent.runtime import load_modules, select_watchdog, wait_until_writable
 
     try:
@@ -122,11 +123,12 @@ def _run(path: Path, command: tuple[str, ...]) -> int:
         load_modules(agent_config)
         if any(member.virtual_ips for member in agent_config.members):
             asyncio.run(_refuse_unusable_virtual_ips(agent_config))
+        wait_until_writable(agent_config)
+        check_reload(agent_config)
     except CoordError as error:
         stderr.capture()
         code = _print_error(error)
         return EXIT_FAILURE if isinstance(error, MissingFile) else code
-    wait_until_writable(agent_config)
     activation = wait_until_active(
         watchdog=device, required=agent_config.watchdog == WatchdogMode.REQUIRED
     )

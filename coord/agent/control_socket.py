@@ -13,6 +13,7 @@ import json
 import logging
 import os
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from coord.agent.witness.monitor import Witness
@@ -33,6 +34,7 @@ TIMEOUT_S = 2.0
 """For receiving a request. Clients send it immediately after connecting."""
 REQUESTS_MAX = 256
 """Concurrent requests. Each takes about a millisecond."""
+RETRY_S = 1.0
 
 GetStatus = Callable[[], dict[str, object]]
 
@@ -46,11 +48,13 @@ class ControlSocket:
         self._witness = witness
         self._get_status = get_status
         self._server: asyncio.Server | None = None
+        self._retrying: asyncio.Task[None] | None = None
         self._active_requests = 0
 
-    async def open(self) -> None:
+    async def open(self, *, required: bool = True) -> None:
         """Raises ConfigError if the path is unsuitable, and Unavailable for a cause that can end,
-        such as another agent that listens on it or a full disk."""
+        such as a full disk. Unless the socket is `required`, it keeps trying in the background
+        instead. Another agent that listens on the path is always an error."""
         try:
             await ask(str(self._path), "status")
         except Unavailable:
@@ -59,6 +63,22 @@ class ControlSocket:
             raise Unavailable(
                 f"another agent listens on {self._path}; stop it or change [witness] socket"
             )
+        try:
+            await self._listen()
+        except CoordError as error:
+            if required:
+                raise
+            log.error("%s; the programs keep running, and the agent tries again", error.message)
+            self._retrying = asyncio.create_task(self._retry())
+
+    async def _retry(self) -> None:
+        while self._server is None:
+            await asyncio.sleep(RETRY_S)
+            with suppress(CoordError):
+                await self._listen()
+        log.info("listening on %s", self._path)
+
+    async def _listen(self) -> None:
         try:
             self._path.parent.mkdir(parents=True, exist_ok=True)
             self._server = await asyncio.start_unix_server(
@@ -72,9 +92,12 @@ class ControlSocket:
             raise kind(f"cannot listen on {self._path}: {error.strerror}") from None
 
     async def close(self) -> None:
+        if self._retrying is not None:
+            self._retrying.cancel()
         if self._server is not None:
             self._server.close()
-            self._path.unlink(missing_ok=True)
+            with suppress(OSError):
+                self._path.unlink()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self._active_requests >= REQUESTS_MAX:

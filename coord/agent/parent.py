@@ -102,7 +102,7 @@ class GuardianProcess:
 class Parent:
     def __init__(self, command: list[str]) -> None:
         self._command = command
-        self._poll = select.poll()
+        self._poll = select.epoll()  # poll() fails if RLIMIT_NOFILE is lowered far enough.
         self._agent: AgentProcess | None = None
         self._next: AgentProcess | None = None
         """An agent that has been started but not yet activated."""
@@ -127,11 +127,12 @@ class Parent:
         """Returns the exit code."""
         become_subreaper()
         signal_fd = open_signal_pipe()
-        self._poll.register(signal_fd, select.POLLIN)
+        self._poll.register(signal_fd, select.EPOLLIN)
         self._start_agent()
         lock_memory()  # This process feeds the watchdog, and kills for a guardian that is late.
         while self._exit_code is None or self._agent or self._next or self._guardians:
-            for ready, _ in self._poll.poll(self._poll_timeout_ms()):
+            timeout_ms = self._poll_timeout_ms()
+            for ready, _ in self._poll.poll(timeout_ms and timeout_ms / 1000):
                 if ready == signal_fd:
                     self._handle_signals(read_signals(signal_fd))
                 else:
@@ -141,7 +142,7 @@ class Parent:
             self._run_pending()
         deadline_ns = steady_ns()[0] + EXIT_REPORT_TIMEOUT_MS * 1_000_000
         while self._reporters and steady_ns()[0] < deadline_ns:
-            self._poll.poll(POLL_MS * 10)
+            self._poll.poll(POLL_MS * 10 / 1000)
             self._reap()
         return self._exit_code
 
@@ -164,10 +165,11 @@ class Parent:
         try:
             pid, local, remote = self._fork()
         except OSError as error:
-            log(f"cannot start an agent: {error.strerror}")
             if self._agent is None:
+                log(f"cannot start an agent: {error.strerror}")
                 self._start_ns = steady_ns()[0] + RETRY_MS * 1_000_000
             else:
+                log(f"cannot start an agent: {error.strerror}; the old one keeps running")
                 _send(self._agent.socket, {"refused": guardian.NOT_RUN}, [])
             return
         if pid:
@@ -422,7 +424,7 @@ class Parent:
         """A new socket pair: this process's end, and the child's."""
         local, remote = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         local.setblocking(False)
-        self._poll.register(local, select.POLLIN)
+        self._poll.register(local, select.EPOLLIN)
         return local, remote
 
     def _fork(self) -> tuple[int, socket.socket, socket.socket]:

@@ -43,7 +43,11 @@ def wait_until_active(*, watchdog: str, required: bool) -> Activation:
         if not message:
             os._exit(0)  # The parent no longer needs this process.
         spare, *locks = files
-        if os.fork():
+        try:
+            is_spare = not os.fork()
+        except OSError:  # The previous agent is gone, so this one goes on without a spare.
+            is_spare = False
+        if not is_spare:
             os.close(spare)
             die_with_parent(os.getppid())
             channel.set_inheritable(False)

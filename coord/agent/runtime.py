@@ -197,6 +197,7 @@ class AgentRuntime:
             pauses=clock.pauses,
         )
         handoff = await processes.open()
+        processes.warn_unless_memory_locked(settings.name)
         serving = None
         try:
             # The member also registers through the control socket and is given this registration,
@@ -234,6 +235,7 @@ async def run_agent(
     `lock` is the state directory's lock, if a previous agent has acquired it.
     """
     ended: set[str] = set()
+    is_first = lock is None
     if lock is None:
         timeout_ms = max((member.program.stop_timeout_ms for member in config.members), default=0)
         lock = await lock_state_directory(
@@ -266,7 +268,7 @@ async def run_agent(
         runtime = AgentRuntime(config, parent, witness)
         control_socket = ControlSocket(config.socket, witness, runtime.status, parent.reload)
         stack.push_async_callback(control_socket.close)
-        await control_socket.open()
+        await control_socket.open(required=is_first)  # A later agent has programs to take over.
         if not config.members and not config.routers:
             log.info("running as a witness only, on %s", config.socket)
         await runtime.run(stop)
