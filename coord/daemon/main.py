@@ -42,6 +42,7 @@ from coord.system import ServiceManager
 from coord.system.fatal_errors import exit_on_fatal_errors
 from coord.system.journal import as_error
 from coord.system.logqueue import stderr
+from coord.system.memory import lock_used_memory
 from coord.system.terminal import HELP_OPTIONS
 from coord.system.timeouts import set_factor
 
@@ -198,6 +199,7 @@ async def _serve(
     loop.add_signal_handler(signal.SIGHUP, reload_requested.set)
     stopping = loop.create_task(stop.wait())
     try:
+        lock_used_memory()
         deadline = StopDeadline(stop, EXIT_FAILURE)
         loop.set_default_executor(ThreadPool(THREADS, "coordd").started(THREADS))
         # uvloop starts its threads for name lookups with the first, and aborts if it cannot.

@@ -64,11 +64,12 @@ def drop_unit_protection(*, is_main: bool) -> None:
     to run a program (`is_main`) or a hook. Locks are not inherited."""
     if resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] == UNIT_MEMLOCK:
         resource.setrlimit(resource.RLIMIT_MEMLOCK, (DEFAULT_MEMLOCK, DEFAULT_MEMLOCK))
-    # A unit with this variable has its score for PostgreSQL's postmaster.
-    for_postmaster = "PG_OOM_ADJUST_FILE" in os.environ
     with suppress(OSError, ValueError), open(OOM_SCORE_FILE, "r+b", buffering=0) as file:
-        score = int(file.read(16))
-        if (score < 0 and not is_main) if for_postmaster else score == UNIT_OOM_SCORE:
+        if "PG_OOM_ADJUST_FILE" in os.environ:  # The unit's score is also for the postmaster.
+            drops = not is_main
+        else:
+            drops = int(file.read(16)) == UNIT_OOM_SCORE
+        if drops:
             os.pwrite(file.fileno(), b"0", 0)
 
 
