@@ -16,8 +16,8 @@ Arguments = TypeVarTuple("Arguments")
 THREADS_MAX: Final = 16
 REREAD_S: Final = 0.1
 
+# It must not be used before the spare agent is forked.
 _pool = ThreadPool(THREADS_MAX, "files")
-"""It must not be used before the spare agent is forked."""
 
 
 async def in_file_thread(call: Callable[[*Arguments], T], *arguments: *Arguments) -> T:

@@ -52,7 +52,7 @@ class Processes(Protocol):
     def run(
         self, argv: Sequence[str], env: Mapping[str, str], *, stop: tuple[int, int] = ...
     ) -> GuardedProcess:
-        """Only the result's `ended` may be used."""
+        """Starts a tool. Use only the result's `ended`."""
 
     def stop(self, process: GuardedProcess) -> None: ...
 

@@ -54,7 +54,7 @@ class JobHost(Protocol):
         """All descendants but `running` and theirs; None if unknown."""
 
     def descendants(self, pid: int) -> list[int]:
-        """Parents come before their children. May be incomplete."""
+        """The descendants, parents first. May be incomplete."""
 
     def adopted_groups(self, running: Container[int]) -> list[int]:
         """The process groups of all children but `running`, as far as they are known."""
@@ -239,7 +239,7 @@ class Jobs:
         return min(timeouts, default=None)
 
     def _has_processes(self, job: Job) -> bool:
-        """For a job whose first process has exited: whether its end must wait for others."""
+        """Whether a job whose first process has exited must wait for others."""
         if job.main:
             return self._leftovers or self._draining
         running = {other.pid for other in self._jobs.values() if not other.result}
@@ -248,15 +248,15 @@ class Jobs:
         return bool(job.dying)
 
     def _kill_with_descendants(self, job: Job) -> None:
-        """Commands such as `timeout` leave the process group. Once their parent is dead, nothing
-        tells them from the program's processes."""
+        """Kills the job and its descendants. Some, such as `timeout`, leave the process group, and
+        cannot be recognized once orphaned."""
         descendants = self._host.descendants(job.pid)
         job.dying.update(descendants)
         for pid in (job.pid, *descendants):
             self._host.signal_group(pid, signal.SIGKILL)
 
     def _kill(self, *, expired: bool) -> None:
-        """At the deadline, signals come first: they need no descriptor, no memory and no /proc."""
+        """Kills overdue jobs. Signals come first: they need no descriptor, memory or /proc."""
         host, jobs = self._host, self._jobs.values()
         now_ns = host.now()[0]
         overdue = [

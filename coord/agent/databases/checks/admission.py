@@ -29,7 +29,7 @@ ANY: Final = SessionKind()
 
 
 class Admissions(Protocol):
-    """One kind of server. Methods raise CoordError or OSError if they cannot tell."""
+    """Tries sessions on a server. Methods raise CoordError or OSError if unsure."""
 
     async def kinds(self, own: Member, primary: Member) -> list[SessionKind]:
         """The sessions that an application may need."""

@@ -81,6 +81,6 @@ class Marker:
             self._writing.result()
 
     def clear(self) -> None:
-        """Blocks. No earlier `mark` takes effect afterwards."""
+        """Removes the marker after pending writes. Blocks."""
         self.wait()
         clear(self._data)

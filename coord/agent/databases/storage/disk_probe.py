@@ -86,7 +86,7 @@ def wait_for_disks(directories: Iterable[Path]) -> None:
 
 
 def _block_device(directory: Path) -> int:
-    """The files of Btrfs have a device number that belongs to no block device."""
+    """The directory's block device, also under Btrfs, whose files name none."""
     device = directory.stat().st_dev
     with suppress(OSError):
         if not os.major(device):
@@ -105,7 +105,7 @@ def _mount_source(directory: Path, mountinfo: str) -> str:
 
 
 def _completed_writes(device: int) -> int | None:
-    """Reads do not count, because they go on in a frozen file system."""
+    """The device's count of writes. Reads go on in a frozen file system."""
     with suppress(OSError, ValueError, IndexError):
         counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat").read_bytes()
         return int(counters.split()[4])

@@ -65,7 +65,7 @@ class Volumes:
         """When the next test is due, and the next search for volumes."""
         self._writing: asyncio.Task[None] | None = None
         self._no_refusal_until_ms = NodeMs(0)
-        """For `may_drop_standby`: a disk that is always slow must not keep a lost standby."""
+        """Until when `may_drop_standby` agrees anyway, so a slow disk keeps no lost standby."""
 
     @property
     def problem(self) -> str:

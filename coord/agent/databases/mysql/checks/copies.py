@@ -33,8 +33,8 @@ BURST_MS: Final = 3000
 """Searches take one part in SHARE of the time, and may be ahead of that by this much."""
 ROWS: Final = 500_000
 FEW_ROWS: Final = 2000
-"""Of a table with more than ROWS, this many are read at each end. It is also the limit for JSON,
-and for tables whose writers would wait."""
+"""The rows read at each end of a table with more than ROWS. It is also the limit for JSON, and for
+tables whose writers would wait."""
 NAMES_SHOWN: Final = 5
 COMMENT: Final = 17
 """The column of SHOW TABLE STATUS that says why a table cannot be opened."""
@@ -71,7 +71,7 @@ class CopyCheck:
         )
 
     async def run(self, is_primary: Callable[[], bool]) -> NoReturn:
-        """A group with `clone_command` has physical backups, which can copy everything."""
+        """Searches regularly on the primary, unless `clone_command` makes physical backups."""
         settings, due_ms = self._server.settings, 0
         while True:
             await asyncio.sleep(scaled(INTERVAL_S))
@@ -120,7 +120,7 @@ def _prepared(session: Session) -> Iterator[str]:
 
 
 def _checks(session: Session) -> Iterator[tuple[str, Callable[[], None]]]:
-    """Each raises DumpError if its object cannot be copied."""
+    """Each object's check, which raises DumpError if it cannot be copied."""
     columns = {
         name: [Column(*row[2:]) for row in rows]
         for name, rows in groupby(sorted(session.query(COLUMNS)), lambda row: Name(*row[:2]))
