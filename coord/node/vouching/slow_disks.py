@@ -33,7 +33,7 @@ class SlowDisks:
         self._own_until_ms: float = -inf
         """Until when this node's disk counts as slow."""
         self._any_until_ms: float = -inf
-        """Until when any node's does."""
+        """The same for any node."""
         self._notices: dict[NodeName, tuple[int, peer_pb2.DiskNotice]] = {}
         """The last one of each connected node and of this one, and when it arrived."""
         self._notice_due_ms: float = -inf
