@@ -16,5 +16,5 @@ _thread: Final = ThreadPool(1, "files")
 
 
 async def in_file_thread(work: Callable[[*Arguments], Result], *arguments: *Arguments) -> Result:
-    """Calls run in order. One that is cancelled has either not run, or ends before the next."""
+    """Runs `work`, in order. A cancelled call never runs, or ends before the next."""
     return await asyncio.get_running_loop().run_in_executor(_thread, work, *arguments)

@@ -75,7 +75,7 @@ class Router:
         self._steer_now, self._report_now = asyncio.Event(), asyncio.Event()
         self._save_now = asyncio.Event()
         self._saver = ThreadPool(1, "save")
-        """Keeps the writes in order, also when a reload has ended the wait for one."""
+        """The thread that keeps writes in order, even those that a reload abandoned."""
         self._logins = Logins(settings) if settings.sessions else None
         self._reachability = ReachabilityCheck()
         self._routes = Routes(settings, self._admit, self._report_now.set)
@@ -213,7 +213,7 @@ class Router:
             await asyncio.sleep(scaled(RETRY_S))
 
     def _drop_targets_of_former_cluster(self) -> None:
-        """Another cluster may have another primary, or another service at the old address."""
+        """Forgets the targets after a change of cluster, which may have another primary."""
         cluster, source = self._nodes.directory.cluster, self._view.cluster
         is_own = cluster.identity.matches(ClusterIdentity(*source.partition("/")[::2]))
         if (self._view.owner or self._listed) and (cluster.is_replaced or not is_own):
