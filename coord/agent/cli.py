@@ -171,10 +171,10 @@ async def _refuse_unusable_virtual_ips(agent_config: AgentConfig) -> None:
 async def _serve(agent_config: AgentConfig, activation: "Activation") -> int:
     from coord.agent.parent_client import ParentClient
     from coord.agent.runtime import run_agent
-    from coord.system.fatal_errors import exit_on_fatal_errors
+    from coord.system.loop_watchdog import protect_process
 
     # The parent starts a replacement, which takes over the running programs.
-    exit_on_fatal_errors(lambda error: log.critical("the agent exits: %r", error), EXIT_FAILURE)
+    protect_process(lambda error: log.critical("the agent exits: %r", error), EXIT_FAILURE)
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -16,12 +16,13 @@ from coord.agent.config.load import AgentConfig
 from coord.agent.file_calls import in_file_thread
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import name_for
+from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian import PROTECTED_VARIABLE
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.net.addresses import join_address
 from coord.router.launch import Launch
 from coord.router.settings import RouterSettings
-from coord.system import SystemClock
+from coord.system import SystemClock, hangs
 
 log = logging.getLogger("coord.agent")
 
@@ -30,6 +31,8 @@ STOP_TIMEOUT_MS: Final = 14_000
 RESTART_DELAYS_S: Final = (0, 1, 3, 10)
 """After consecutive early exits. The last value repeats."""
 STABLE_S: Final = 10
+HUNG_FACTOR: Final = 2
+"""The router itself notices most hangs, and logs where it is. So it gets to act first."""
 
 
 class ManagedRouter:
@@ -86,12 +89,25 @@ class ManagedRouter:
         loop, exits = asyncio.get_running_loop(), 0
         while True:
             started_s, self._state = loop.time(), "running"
-            result = await asyncio.shield((process or self._start(processes)).ended)
+            result = await self._watch(process or self._start(processes), processes)
             process, self._state = None, f"restarting ({result}); see the log"
             log.warning("the %s has ended (%s), and is started again", self.name, result)
             exits = 0 if loop.time() - started_s > STABLE_S else exits
             await asyncio.sleep(RESTART_DELAYS_S[min(exits, len(RESTART_DELAYS_S) - 1)])
             exits += 1
+
+    async def _watch(self, process: GuardedProcess, processes: GuardianClient) -> ExitStatus:
+        """Waits for the router's end, and kills it if its main thread does not run any more. That
+        of a healthy router of any release wakes every second or so."""
+        rule = None
+        while not (await asyncio.wait([process.ended], timeout=hangs.SAMPLE_S))[0]:
+            if rule is None and process.pid.done():
+                rule = hangs.HangRule(process.pid.result(), process.pid.result())
+            if rule and rule.sample(running_is_progress=True) >= HUNG_FACTOR:
+                log.error("the %s hangs, and is killed", self.name)
+                processes.send_signal(process, signal.SIGKILL)
+                break
+        return await asyncio.shield(process.ended)
 
     def _start(self, processes: GuardianClient) -> GuardedProcess:
         command = (sys.executable, "-m", "coord.router.main", str(self._settings.state))

@@ -38,8 +38,10 @@ from coord.agent.witness.reporter import Reporter
 from coord.client.shared_connection import SharedConnection
 from coord.errors import ConfigError, CoordError
 from coord.system import SystemRandomSource, process_start_time, sleep
+from coord.system.fatal_errors import escalate
 from coord.system.host_clock import member_clock
 from coord.system.logqueue import stderr
+from coord.system.shortage import shortage_in
 from coord.tls.openssl import https_context
 
 if TYPE_CHECKING:
@@ -174,6 +176,7 @@ class AgentRuntime:
             else:
                 await self._serve(settings, stop)
         except Exception as error:
+            _exit_after_shortage(error)
             self._errors[settings.name] = str(error)
             if isinstance(error, CoordError):
                 log.error("%s is no longer supervised: %s", settings.name, error.message)
@@ -220,11 +223,20 @@ class AgentRuntime:
                 await managed.run(stop)
             self._witness.forget(registration)
             processes.set_exit_report(None)
+        except Exception as error:
+            _exit_after_shortage(error)  # Before the guardian is told to stop the program.
+            raise
         finally:
             if serving is not None:
                 serving.cancel()
             processes.set_handoff(None)
             processes.close()
+
+
+def _exit_after_shortage(error: Exception) -> None:
+    """Such a failure is not the member's, and the next agent can take over its program."""
+    if shortage_in(error):
+        escalate(error)
 
 
 async def run_agent(

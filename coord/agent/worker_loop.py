@@ -9,6 +9,7 @@ from concurrent.futures import Future
 from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
+from coord.system.loop_watchdog import POOL_THREADS_MAX, watch_loop
 from coord.system.thread_pool import ThreadPool
 from coord.system.threads import start_thread
 
@@ -17,7 +18,6 @@ Work = Callable[[], Coroutine[Any, Any, T]]
 
 QUEUED_MAX: Final = 32
 """Calls that the worker has not begun, including cancelled ones. Further callers wait."""
-THREADS_MAX: Final = 16
 POLL_S: Final = 0.1
 CLOSE_S: Final = 1.0
 
@@ -35,7 +35,10 @@ class WorkerLoop:
         self._loop.set_task_factory(agent.get_task_factory())
         self._sent = self._begun = 0
         """Counts of calls. Each is changed by only one thread."""
-        self._loop.set_default_executor(ThreadPool(THREADS_MAX, name))
+        self._loop.set_default_executor(ThreadPool(POOL_THREADS_MAX, name).started())
+        self.is_excused: Callable[[], bool] = lambda: False
+        """Whether the loop may be waiting for a disk. If it hangs otherwise, the agent exits."""
+        self._loop.call_soon(watch_loop, f"the {name} loop", lambda: self.is_excused())
         start_thread(self._loop.run_forever, name)
 
     async def call(self, work: Work[T]) -> T:

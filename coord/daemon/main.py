@@ -264,11 +264,8 @@ async def _serve(
 async def _ping_watchdog(manager: ServiceManager, factor: float) -> None:
     """Shows systemd that the event loop is running, so that it restarts a node that hangs.
     The timeout grows with an election timeout above a second, which slow machines need."""
-    if manager.watchdog_s is not None and factor > 1:
-        timeout_s = 2 * manager.watchdog_s * factor
-        manager.notify(WATCHDOG_USEC=str(round(timeout_s * 1e6)))
     while manager.watchdog_s is not None:
-        manager.notify(WATCHDOG="1")
+        manager.feed_watchdog(max(1.0, factor))
         await asyncio.sleep(manager.watchdog_s)
 
 

@@ -11,18 +11,15 @@ import signal
 import sys
 import threading
 from functools import partial
-from itertools import islice
-from traceback import walk_stack
 
 from coord.system.clock import sleep
-from coord.system.threads import start_thread
+from coord.system.threads import describe_stack, start_thread
 
 log = logging.getLogger("coord.daemon")
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 TIMEOUT_S = 8.0
 """Less than systemd's unit and Docker wait before they send SIGKILL."""
-FRAMES_SHOWN = 6
 
 
 def reserve_signals() -> None:
@@ -59,12 +56,8 @@ class StopDeadline:
 
 
 def _describe_threads() -> str:
-    """Reads no source file, as the usual tracebacks do."""
     stacks = (
-        " < ".join(
-            f"{frame.f_code.co_name} ({os.path.basename(frame.f_code.co_filename)}:{line})"
-            for frame, line in islice(walk_stack(innermost), FRAMES_SHOWN)
-        )
+        describe_stack(innermost)
         for thread, innermost in sys._current_frames().items()
         if thread != threading.get_ident()
     )

@@ -18,7 +18,7 @@ from coord.router.file_thread import in_file_thread
 from coord.router.launch import Launch
 from coord.router.nodes import Nodes
 from coord.router.router import first_of
-from coord.router.run import Reloads, run_router
+from coord.router.run import Reloads, protect_router, run_router
 from coord.system.logqueue import stderr
 
 log = logging.getLogger("coord.router")
@@ -28,6 +28,7 @@ FIXED: Final = ("group", "protocol", "pooled", "to")
 
 
 async def _run(state: Path) -> None:
+    protect_router()
     stop, reload_due, reloads = asyncio.Event(), asyncio.Event(), Reloads()
     first = Launch.read(state)
 

@@ -16,6 +16,7 @@ from coord.errors import CoordError
 from coord.net.addresses import parse_ip, validate_address
 from coord.net.sockets import resolve
 from coord.system import monotonic_s
+from coord.system.shortage import Attempt
 from coord.system.timeouts import scaled
 
 ROUND_S: Final = 2.0
@@ -67,7 +68,9 @@ class ReachabilityCheck:
     async def run(self, list_members: Callable[[], Awaitable[Sequence[Member]]]) -> NoReturn:
         while True:
             next_s = monotonic_s() + scaled(ROUND_S)
-            results = await self._try_members()
+            attempt, results = Attempt(), await self._try_members()
+            if not all(results.values()) and attempt.shortage():
+                results = {id: True for id, reached in results.items() if reached}
             now_s = monotonic_s()
             try:
                 self.members = await list_members()

@@ -15,6 +15,7 @@ from coord.router.proxy import Proxy, Server
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets
 from coord.system.events import wait_at_most
+from coord.system.shortage import Attempt
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.router")
@@ -112,9 +113,12 @@ class Routes:
             if self._failure:
                 raise self._failure
             async with self._order() as proxy:
+                attempt = Attempt()
                 try:
                     await proxy.check()
-                except OSError:
+                except OSError as error:
+                    if attempt.shortage(error):  # A new proxy could not even be started.
+                        continue
                     # A stall of this process or its host also ends in a timeout.
                     if failed_before:
                         raise

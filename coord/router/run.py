@@ -22,6 +22,7 @@ from coord.router.proxy import Proxy
 from coord.router.router import Router, first_of
 from coord.router.settings import RouterSettings
 from coord.system.events import wait_at_most
+from coord.system.loop_watchdog import protect_process
 from coord.system.memory import lock_used_memory
 from coord.system.service_manager import ServiceManager
 
@@ -34,6 +35,11 @@ STOP_HOLD_S: Final = 3.0
 
 Reloads = asyncio.Queue[tuple[RouterSettings, Nodes]]
 """Arguments for `Router.reload`."""
+
+
+def protect_router() -> None:
+    """Call it first in a router's own process, which then exits instead of hanging."""
+    protect_process(lambda error: log.critical("the router exits: %r", error), 1, ServiceManager())
 
 
 async def run_router(

@@ -3,6 +3,7 @@
 import asyncio
 import atexit
 import os
+import sys
 import threading
 import weakref
 from _queue import Empty, SimpleQueue  # gevent may have replaced those of `queue`.
@@ -182,3 +183,23 @@ background: Final = ThreadPool(BACKGROUND_THREADS_MAX, "coord-calls", delays_exi
 
 async def in_background(function: Callable[[*Arguments], Result], *arguments: *Arguments) -> Result:
     return await asyncio.wrap_future(background.submit(function, *arguments))
+
+
+def wait_for_children_in_pool() -> None:
+    """Python 3.11 starts a thread for each of asyncio's subprocesses. Later ones need none."""
+    if sys.version_info >= (3, 12):
+        return
+
+    class Watcher(asyncio.ThreadedChildWatcher):
+        def add_child_handler(self, pid: int, callback: Callable[..., object], *args: Any) -> None:
+            ended = asyncio.get_running_loop().run_in_executor(background, _exit_code, pid)
+            ended.add_done_callback(lambda _: callback(pid, ended.result(), *args))
+
+    asyncio.set_child_watcher(Watcher())
+
+
+def _exit_code(pid: int) -> int:
+    try:
+        return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    except ChildProcessError:  # Sending it a signal has reaped it. This is asyncio's own value.
+        return 255

@@ -12,11 +12,13 @@ import threading
 import weakref
 from collections.abc import Callable
 from functools import partial
+from types import FrameType
 from typing import Any
 
 POLL_S = 0.002
 POLLS_MAX = 5000
 """A tracer may keep a dead thread's function. Polls are counted, so that a pause is no timeout."""
+FRAMES_SHOWN = 6
 
 failed_starts = 0
 """How often `start_thread` has failed in this process."""
@@ -72,6 +74,16 @@ def _start(target: Callable[[], object], name: str) -> threading.Thread:
             getattr(threading, "_limbo", {}).pop(thread, None)
         raise RuntimeError("the new thread did not run")
     return thread
+
+
+def describe_stack(frame: FrameType | None) -> str:
+    """The innermost calls. Reads no source file, as the usual tracebacks do."""
+    calls: list[str] = []
+    while frame is not None and len(calls) < FRAMES_SHOWN:
+        code = frame.f_code
+        calls.append(f"{code.co_name} ({os.path.basename(code.co_filename)}:{frame.f_lineno})")
+        frame = frame.f_back
+    return " < ".join(calls)
 
 
 class LastingThread:

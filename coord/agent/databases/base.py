@@ -89,6 +89,10 @@ class DatabaseDriver(Driver):
         commit without it. Asks no server: positions prove nothing while sessions still commit."""
         return False
 
+    def is_blocked(self) -> bool:
+        """Whether the driver's own code does not run, so that it cannot make a check."""
+        return False
+
     def warnings(self) -> tuple[StatusWarning, ...]:
         """Problems for `coordctl status` that do not affect health. Must not block. Each change is
         sent to the nodes, so a text should not contain a counter or an age."""

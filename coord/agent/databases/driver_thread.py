@@ -105,6 +105,7 @@ class DriverThread(DatabaseDriver):
         probe = DiskProbe(lambda: driver.volumes.found, clock)
         self._disk = DiskWatch(member, probe, driver.group_record, clock)
         self.disk = driver.disk = self._disk.rule
+        worker.is_excused = lambda: self._disk.rule.explains_failures
         self._reachability = ReachabilityCheck(member)
         self._admission = AdmissionCheck(member, driver.admissions)
         self._tasks: list[asyncio.Future[None]] = []
@@ -147,6 +148,9 @@ class DriverThread(DatabaseDriver):
 
     def is_replaceable(self) -> bool:
         return self._status.is_replaceable and not self._outdated_ms()
+
+    def is_blocked(self) -> bool:
+        return bool(self._outdated_ms())
 
     async def check(self) -> str:
         return await self._call(self._driver.check)

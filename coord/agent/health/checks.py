@@ -1,6 +1,7 @@
 """Health checks: probe a program from outside, as its clients would."""
 
 import asyncio
+import logging
 import math
 import os
 import ssl
@@ -22,8 +23,11 @@ from coord.core.warnings import StatusWarning
 from coord.net.addresses import split_address
 from coord.system.clock import process_cpu_s
 from coord.system.process import process_stat
+from coord.system.shortage import Attempt, shortage_in
 from coord.system.timeouts import DefaultMs, effective_ms, scaled
 from coord.tls.openssl import https_context
+
+log = logging.getLogger("coord.agent")
 
 PROMPT_FIRST_S, PROMPT_GROWTH, PROMPT_LAST_S = 0.01, 1.1, 0.05
 """The interval while a check's first result is awaited, so that the configured interval does not
@@ -37,8 +41,13 @@ GRPC_CONNECT_MS = 3_600_000
 
 OnResult = Callable[[str, bool, str], object]
 
+_BY_PROCESS = (CheckKind.COMMAND, CheckKind.PING)
 _WITHOUT_OUTPUT = ("sh", "-c", 'exec "$@" >/dev/null', "sh")
 """Even `ping -q` prints statistics, which would fill the log. Errors still reach it."""
+
+
+class _NotStarted(Exception):
+    """The guardian could not start a check's process."""
 
 
 class Checks:
@@ -52,9 +61,16 @@ class Checks:
         driver_check: Callable[[], Awaitable[str]] | None = None,
         *,
         awaited: Callable[[str], bool] = lambda name: False,
+        on_skipped: Callable[[str], object] = lambda name: None,
+        driver_blocked: Callable[[], bool] = lambda: False,
     ) -> None:
         """`on_result` receives the check's name, whether it passed, and the error if it did not.
-        A check is repeated promptly while `awaited` is true of its name."""
+        A check is repeated promptly while `awaited` is true of its name. A run that the agent could
+        not make has no result, and `on_skipped` gets its name instead."""
+        self._on_skipped = on_skipped
+        self._driver_blocked = driver_blocked
+        self._skipped: set[str] = set()
+        """The checks whose last run had no result."""
         self._awaited = awaited
         self._checks = checks
         self._processes = processes
@@ -117,6 +133,7 @@ class Checks:
         while True:
             began_s, timeout_ms = process_cpu_s(), effective_ms(check.timeout_ms)
             self._timed_out.discard(check.name)
+            attempt, shortage = Attempt(starts_process=check.kind in _BY_PROCESS), ""
             try:
                 if waiter := self._waiters.get(check.name):
                     starting = self._awaited(check.name)
@@ -129,7 +146,10 @@ class Checks:
                 failure = f"no answer within {timeout_ms} ms"
             except Exception as error:
                 failure = without_url(str(error)) or type(error).__name__
-            self._on_result(check.name, not failure, failure)
+                shortage = failure if isinstance(error, _NotStarted) else shortage_in(error)
+            if failure and check.by_driver and self._driver_blocked():
+                shortage = "the driver is blocked"
+            self._report(check.name, failure, failure and (shortage or attempt.shortage()))
             interval_s, cost_s = check.interval_ms / 1000, process_cpu_s() - began_s
             if check.by_driver and not failure:
                 interval_s = scaled(interval_s)
@@ -139,6 +159,21 @@ class Checks:
                 interval_s = min(interval_s, max(scaled(prompt_s), rest_s))
                 prompt_s = min(prompt_s * PROMPT_GROWTH, PROMPT_LAST_S)
             await asyncio.sleep(interval_s)
+
+    def _report(self, name: str, failure: str, shortage: str) -> None:
+        if not shortage:
+            self._skipped.discard(name)
+            self._on_result(name, not failure, failure)
+            return
+        if name not in self._skipped:
+            self._skipped.add(name)
+            log.warning(
+                "check '%s' does not count while the agent cannot run it: %s", name, shortage
+            )
+        self._timed_out.discard(name)
+        if waiter := self._waiters.get(name):
+            waiter.forget_silence()
+        self._on_skipped(name)
 
     async def _run_once(self, check: Check) -> str:
         """Returns the error, or an empty string if the check passed."""
@@ -162,6 +197,8 @@ class Checks:
                 seconds = str(math.ceil(effective_ms(check.timeout_ms) / 1000))
                 ping = ("ping", "-n", "-q", "-c", "1", "-W", seconds, check.target[0])
                 result = await self._processes.call((*_WITHOUT_OUTPUT, *ping), {})
+        if not result.was_started:
+            raise _NotStarted(result.text)
         return "" if result.succeeded else result.text
 
 

@@ -80,6 +80,10 @@ class AnswerWaiter:
                 self.warning = None
         return failure
 
+    def forget_silence(self) -> None:
+        """The agent itself may be why no answer has come."""
+        self._silent_s, self.unanswered, self._start_factor = 0, False, 1
+
     async def until_accepted(self, reader: asyncio.StreamReader) -> None:
         """For a TCP check: the kernel completes connections for a hung program too. Most programs
         close one that has ended, which is cheaper to see than the backlog."""

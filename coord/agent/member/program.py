@@ -72,6 +72,8 @@ class ProgramRunner:
             self._checked,
             driver.check if isinstance(driver, DatabaseDriver) else None,
             awaited=supervisor.awaits,
+            on_skipped=self._check_skipped,
+            driver_blocked=lambda: isinstance(driver, DatabaseDriver) and driver.is_blocked(),
         )
         if isinstance(driver, DatabaseDriver):
             session.prepare_move = driver.prepare_move
@@ -169,6 +171,11 @@ class ProgramRunner:
         if isinstance(self._driver, DatabaseDriver) and self._checks.unanswered:
             hang = Hang.OFFER_SLOT if self._driver.is_replaceable() else Hang.KEEP_SLOT
         self._apply(self._supervisor.checked(self._now(), name, passed, reason, hang))
+
+    def _check_skipped(self, name: str) -> None:
+        """The program may be ready, so the start timeout must not end it."""
+        if self._supervisor.phase == Phase.STARTING and self._supervisor.awaits(name):
+            self._apply(self._supervisor.progressed(self._now()))
 
     def _waits_for_disk(self, check: str) -> bool:
         """Whether `DeadDiskRule` decides instead of this check."""

@@ -33,6 +33,11 @@ class ExitStatus:
     def succeeded(self) -> bool:
         return self.code == 0
 
+    @property
+    def was_started(self) -> bool:
+        """False if the guardian has created no process. A missing program exits with 127."""
+        return not self.text.startswith("not started: ")
+
     def __str__(self) -> str:
         return self.text
 

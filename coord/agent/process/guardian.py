@@ -238,6 +238,8 @@ class Guardian:
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         errors = self._server_log.descriptor() if RELAY_VARIABLE in env else 2
+        if not main:  # Without a descriptor, it would look like a check that has run and failed.
+            os.close(os.open(os.devnull, os.O_RDONLY))
         if pid := fork():
             return pid
         own_errors = 2

@@ -23,6 +23,7 @@ from coord.errors import Unavailable
 from coord.interfaces import Clock
 from coord.system.events import wait_at_most
 from coord.system.fatal_errors import mark_essential
+from coord.system.shortage import Attempt
 from coord.system.timeouts import effective_ms, scaled
 
 log = logging.getLogger("coord.agent")
@@ -94,10 +95,10 @@ class AddressKeeper:
 
     async def _run(self) -> None:
         host.use_worker()
-        supervisor = self._supervisor
+        supervisor, good_ms = self._supervisor, self._now()
         while True:
             self._changed.clear()
-            grant = supervisor.holding
+            grant, attempt = supervisor.holding, Attempt(starts_process=True)
             try:
                 fault = await self._reconcile(grant)
             except Unavailable as error:
@@ -105,7 +106,11 @@ class AddressKeeper:
             else:
                 if grant is None:
                     self._apply(supervisor.addresses_removed(self._now()))
-            self._apply(supervisor.addresses_checked(self._now(), grant, fault))
+            good_ms = good_ms if fault else self._now()
+            # A shortage counts only when an address is about to expire for lack of an extension.
+            may_wait = grant is None or self._now() - good_ms < supervisor.lease_ms
+            if not (fault and may_wait and attempt.shortage()):
+                self._apply(supervisor.addresses_checked(self._now(), grant, fault))
             # Each round starts processes, and extends the addresses by about a lease.
             interval_s = max(INTERVAL_S, min(scaled(INTERVAL_S), supervisor.lease_ms / 3000))
             await wait_at_most(self._changed, interval_s)

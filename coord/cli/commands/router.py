@@ -165,7 +165,7 @@ def router(
     if sys.platform != "linux":
         raise click.UsageError("a router needs Linux, so that its proxy ends with it.")
     from coord.router.nodes import Nodes
-    from coord.router.run import run_router
+    from coord.router.run import protect_router, run_router
 
     host, port = listen
     router_settings = RouterSettings(
@@ -184,6 +184,7 @@ def router(
     )
 
     async def run() -> None:
+        protect_router()
         stop = asyncio.Event()
         for number in (signal.SIGINT, signal.SIGTERM):
             asyncio.get_running_loop().add_signal_handler(number, stop.set)

@@ -20,8 +20,9 @@ from weakref import WeakKeyDictionary
 
 from coord.client.callbacks.calls import current_call
 from coord.client.runtime.green_threads import require_native_threads
-from coord.errors import ConfigError
+from coord.errors import ConfigError, Unavailable
 from coord.system import monotonic_s, sleep
+from coord.system.shortage import Attempt
 
 GRPC_THREADS = {b"event_engine", b"grpc_global_tim", b"lifeguard"}
 """Names of gRPC's own threads, as Linux abbreviates them."""
@@ -64,9 +65,12 @@ def require_usable_grpc() -> None:
 
 
 def note_open(user: object) -> None:
-    """Call it before a member or client connects. Raises ConfigError where gRPC cannot work."""
+    """Call it before a member or client connects. Raises ConfigError where gRPC cannot work, and
+    Unavailable during a shortage in which its start would hang or abort the process."""
     global _grpc_pid
     require_usable_grpc()
+    if not _users and (shortage := Attempt(starts_process=True).shortage()):
+        raise Unavailable(f"gRPC cannot start now: {shortage}. Try again, or raise the limit")
     _grpc_pid = os.getpid()
     _users[user] = asyncio.get_running_loop()
 

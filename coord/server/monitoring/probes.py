@@ -22,6 +22,7 @@ from coord.core.planning.ranking import Probe
 from coord.core.state import Session
 from coord.net.addresses import validate_address
 from coord.node.interface import Coordinator
+from coord.system.shortage import Attempt
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.server.prober")
@@ -104,8 +105,10 @@ class Prober:
 
     async def _probe(self, session: Session, spec: str) -> None:
         try:
+            attempt = Attempt()
             healthy, result = await probe_address(session.address, spec, TIMEOUT_MS)
-            self._coordinator.record_probe(session.handle, Probe(healthy, result))
+            if healthy or not attempt.shortage():
+                self._coordinator.record_probe(session.handle, Probe(healthy, result))
         finally:
             del self._running[session.handle]
 

@@ -271,6 +271,13 @@ async def test_daemons_are_killed_when_no_descriptor_is_free(tmp_path, is_alive)
         assert program.ended.result().text == "killed by SIGKILL"
 
 
+async def test_a_check_is_not_started_when_no_descriptor_is_free(tmp_path):
+    async with guarded(tmp_path) as (processes, _), asyncio.timeout(20):
+        assert (await processes.call(("/missing",), {})).was_started
+        resource.prlimit(processes.guardian, resource.RLIMIT_NOFILE, (3, 3))
+        assert not (await processes.call(("true",), {})).was_started
+
+
 async def test_a_signal_without_a_name_does_not_crash_the_guardian(tmp_path):
     async with guarded(tmp_path) as (processes, _), asyncio.timeout(10):
         assert (await processes.call(("sh", "-c", "kill -40 $$"), {})).text == "killed by signal 40"
