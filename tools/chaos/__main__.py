@@ -25,6 +25,11 @@ alone and with a cut, a killed or a frozen member, and are cut off from the node
 that primaries never overlap and that the groups recover. With --failsafe, it also checks that each
 primary continues, stops and hands over on time, which needs a machine that is not overloaded.
 
+At last, the agents and the router of a PostgreSQL group each get a shortage of descriptors, memory
+and threads. No healthy server may be restarted, except for memory, and the router must then follow
+a switchover. That adds about two minutes, so a run that is shorter than that omits it unless
+--only selects it.
+
 Exit status:
 
     0   passed
@@ -54,6 +59,7 @@ from tools.chaos.nemesis import CLEAN, NO_FUSE, OUTAGE, VIOLATION
 EXIT_STATUS = {CLEAN: 0, VIOLATION: 1, OUTAGE: 2}
 """Maps the nemesis's exit status to this program's. Any other status means no result."""
 NO_RESULT = 3
+DATABASES_MINUTES = 2
 
 
 def parse_options() -> argparse.Namespace:
@@ -78,8 +84,8 @@ def parse_options() -> argparse.Namespace:
         default=[],
         metavar="FAULT",
         help='inject only these: a name ("without power"), a pattern ("guardian *"), a target '
-        "(nodes, minority, storage, members, agents, failsafe) or a kind (disks, clocks); repeat "
-        "the option or separate with commas",
+        "(nodes, minority, storage, members, agents, failsafe, databases) or a kind (disks, "
+        "clocks); repeat the option or separate with commas",
     )
     parser.add_argument(
         "--skip",
@@ -115,6 +121,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--json", action="store_true", help="print only the result, as JSON")
     parser.add_argument("--keep", action="store_true", help="keep the logs even if the run passes")
     args = parser.parse_args()
+    if args.minutes < DATABASES_MINUTES and not args.only:
+        args.skip.append("databases")
     if args.minority:
         args.skip += [target for target in TARGETS if target != "minority"]
     return args
@@ -141,7 +149,7 @@ def main() -> int:
     if args.list:
         names = {target: sorted(faults) for target, faults in selected.items()}
         lines = (
-            f"{target:<9}{name:<26}{summarize(selected[target][name])}".rstrip()
+            f"{target:<10}{name:<26}{summarize(selected[target][name])}".rstrip()
             for target in names
             for name in names[target]
         )

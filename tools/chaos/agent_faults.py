@@ -5,12 +5,12 @@ import random
 import resource
 import shutil
 import signal
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from tools.chaos.agents import CLONE, LEASE_S, AgentHost, send_signal
+from tools.chaos.agents import CLONE, LEASE_S, send_signal
 from tools.chaos.faults import Fault, cut_off, descriptors, disk_full, log_blocked
 from tools.chaos.testbed import Testbed
 
@@ -93,7 +93,10 @@ async def disk_delayed(
 
 
 @contextmanager
-def _exhausted(host: AgentHost, limit: int, pids: Sequence[int]) -> Iterator[None]:
+def exhausted(
+    limit: int, pids: Sequence[int], all_pids: Callable[[], Sequence[int]]
+) -> Iterator[None]:
+    """`all_pids` includes the children of `pids`."""
     usual = resource.getrlimit(limit)
     for pid in pids:
         with suppress(ProcessLookupError, FileNotFoundError):
@@ -104,7 +107,7 @@ def _exhausted(host: AgentHost, limit: int, pids: Sequence[int]) -> Iterator[Non
     finally:
         # Children inherit the limit. The second pass finds those forked during the first.
         for _ in range(2):
-            for pid in host.pids():
+            for pid in all_pids():
                 with suppress(ProcessLookupError):
                     resource.prlimit(pid, limit, usual)
 
@@ -120,7 +123,7 @@ async def limited(
 ) -> AsyncIterator[None]:
     """Parent, agent and guardian get no more of a resource. The program is not affected."""
     host = testbed.agents[victim]
-    with _exhausted(host, limit, list((await host.processes()).values())):
+    with exhausted(limit, list((await host.processes()).values()), host.pids):
         yield
 
 

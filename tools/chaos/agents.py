@@ -90,8 +90,7 @@ class AgentHost:
         self._output = output
         self._socket = folder / f"{host.name}.sock"
         self._cgroups = cgroups.create(folder.name, host.name)
-        limits = (group / "pids.max" for group in self._cgroups)
-        self.process_limit = next((limit for limit in limits if limit.exists()), None)
+        self.process_limit = cgroups.process_limit(self._cgroups)
         self.change_boot_id()
 
     def change_boot_id(self) -> None:

@@ -1,17 +1,19 @@
 """All faults by name, and the selection of those that a run injects."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
 from tools.chaos import minority_faults
 from tools.chaos.agent_faults import AGENT_FAULTS, NEED_CGROUPS, NEED_DISKS
+from tools.chaos.databases import shortages
 from tools.chaos.failsafe_faults import FAILSAFE_FAULTS
 from tools.chaos.faults import CLOCK_FAULTS, DISK_FAULTS, MEMBER_FAULTS, NODE_FAULTS
 from tools.chaos.minority_faults import MINORITY_FAULTS, STORAGE_FAULTS
 
-AnyFault = Callable[..., Any]
-"""A `FailsafeFault` for the target "failsafe", and otherwise a `Fault`."""
+AnyFault = Any
+"""A `FailsafeFault` for the target "failsafe", a `Shortage` for "databases", and otherwise a
+`Fault`."""
 TARGETS: dict[str, Mapping[str, AnyFault]] = {
     "nodes": NODE_FAULTS,
     "minority": MINORITY_FAULTS,
@@ -19,12 +21,14 @@ TARGETS: dict[str, Mapping[str, AnyFault]] = {
     "members": MEMBER_FAULTS,
     "agents": AGENT_FAULTS,
     "failsafe": FAILSAFE_FAULTS,
+    "databases": shortages.DATABASE_FAULTS,
 }
 REQUIREMENTS = {
     "disks": {*DISK_FAULTS, *NEED_DISKS, *minority_faults.NEED_DISKS},
     "clocks": set(CLOCK_FAULTS),
-    "process limits": set(NEED_CGROUPS),
-    "agents": set(AGENT_FAULTS),
+    "process limits": {*NEED_CGROUPS, *shortages.NEED_CGROUPS, "without threads"},
+    "agents": {*AGENT_FAULTS, *shortages.DATABASE_FAULTS},
+    "databases": set(shortages.DATABASE_FAULTS),
 }
 """The faults that are impossible without each optional part of the testbed."""
 
@@ -61,7 +65,7 @@ def _matching(patterns: Sequence[str]) -> set[tuple[str, str]]:
             for target, faults in TARGETS.items()
             for name in faults
             if pattern == target
-            or name in REQUIREMENTS.get(pattern, ())
+            or (pattern not in TARGETS and name in REQUIREMENTS.get(pattern, ()))
             or fnmatchcase(name, pattern)
         }
         if not matches:

@@ -1,11 +1,13 @@
-"""Control groups for the agents' hosts, below the groups that this process is in.
+"""Control groups for hosts and shortages, below the groups that this process is in.
 
 Unlike mounts and processes, they outlive the testbed's namespaces and have to be removed.
 """
 
 import os
 import time
-from contextlib import suppress
+import uuid
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 REMOVE_TIMEOUT_S = 5
@@ -21,6 +23,26 @@ def create(testbed: str, host: str) -> list[Path]:
             if (controllers := parent / testbed / "cgroup.subtree_control").exists():
                 controllers.write_text("+pids")
     return created
+
+
+def process_limit(groups: Sequence[Path]) -> Path | None:
+    """The file that limits the processes and threads of these groups, if there is one."""
+    return next((limit for group in groups if (limit := group / "pids.max").exists()), None)
+
+
+@contextmanager
+def without_tasks(testbed: str, pids: Sequence[int]) -> Iterator[None]:
+    """The processes can start no thread or process. RLIMIT_NPROC would not apply to root."""
+    limit = process_limit(create(testbed, f"short-{uuid.uuid4().hex[:8]}"))
+    assert limit is not None
+    limit.write_text("0")
+    for pid in filter(None, pids):  # To the kernel, 0 is the caller.
+        with suppress(ProcessLookupError):
+            limit.with_name("cgroup.procs").write_text(str(pid))
+    try:
+        yield
+    finally:
+        limit.write_text("max")
 
 
 def remove(testbed: str) -> None:

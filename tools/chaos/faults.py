@@ -18,6 +18,7 @@ from contextlib import (
     suppress,
 )
 
+from tools.chaos import cgroups
 from tools.chaos.network import LinkConditions
 from tools.chaos.testbed import Testbed, signal_process
 from tools.sim.env.rng import SimRandomSource
@@ -109,6 +110,13 @@ async def out_of_memory(testbed: Testbed, victim: str, rng: random.Random) -> As
         # thread. The gateway has no health check that would detect this.
         await testbed.stop(victim)
         testbed.allow_restart(victim)
+
+
+@asynccontextmanager
+async def out_of_threads(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """It cannot start threads or processes."""
+    with cgroups.without_tasks(testbed.folder.name, [testbed.pid(victim)]):
+        yield
 
 
 def data_bytes(pid: int) -> int:
@@ -322,6 +330,7 @@ MEMBER_FAULTS: dict[str, Fault] = {
     "mute": outbound_dropped,
     "estranged": partitioned_from_one,
     "badly connected": lossy_link,
+    "without threads": out_of_threads,
 }
 NODE_FAULTS: dict[str, Fault] = {
     **MEMBER_FAULTS,

@@ -18,6 +18,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from itertools import cycle
 from pathlib import Path
+from typing import Any
 
 from coord.errors import CoordError
 from tools.chaos import bystanders, lock_users
@@ -34,6 +35,7 @@ from tools.chaos.checker import (
     outages,
     program_overlaps,
 )
+from tools.chaos.databases import shortages
 from tools.chaos.failsafe_faults import FailsafeFault, Subject, Trial
 from tools.chaos.failsafe_groups import Agents, FailsafeGroup, Gateways
 from tools.chaos.faults import CLUSTER_WIDE, EXEMPT_FROM_BOUND, Fault
@@ -357,6 +359,21 @@ async def inject(
         campaign.unrecovered.append(f"a user of locks has exited; see {host}-locks.log")
 
 
+async def inject_in_databases(
+    campaign: Campaign, faults: dict[str, AnyFault], seed: int, result: dict[str, Any]
+) -> None:
+    """Runs when the testbed has stopped, and adds to its `result`."""
+    rng = random.Random(f"{seed} databases")
+    found = await shortages.run(faults, campaign.testbed.folder, rng, campaign.log_event)
+    campaign.unrecovered += found.unrecovered
+    result["by_fault"] |= found.faults
+    result["faults"] += found.faults.total()
+    result["database_payments"] = found.payments
+    result["lost"] += found.lost
+    result["overlaps"] += found.overlaps
+    result["outages"] += len(found.unrecovered)
+
+
 async def run(args: argparse.Namespace) -> int:
     seed = args.seed
     agent = None if args.no_agents else Path(args.agent)
@@ -372,6 +389,8 @@ async def run(args: argparse.Namespace) -> int:
             file=sys.stderr,
         )
         return NO_FUSE
+    if selected["databases"] and (reason := shortages.why_unavailable()):
+        testbed.unavailable["databases"] = reason
     async with testbed:
         tasks = [
             asyncio.create_task(testbed.record_stalls()),
@@ -422,7 +441,7 @@ async def run(args: argparse.Namespace) -> int:
         accounts = testbed.accounts()
         lost_terms, checked_s = check_terms(campaign, strict=args.minority)
         locks = lock_users.check(testbed.lock_output)
-        result = {
+        result: dict[str, Any] = {
             "seed": seed,
             "nodes": args.nodes,
             "seconds": round((ended_ns - campaign.started_ns) / 1e9, 1),
@@ -454,6 +473,8 @@ async def run(args: argparse.Namespace) -> int:
             "left_out": testbed.unavailable,
             "not_recovered": campaign.unrecovered,
         }
+    if faults["databases"] and not campaign.unrecovered:
+        await inject_in_databases(campaign, faults["databases"], seed, result)
     for message in campaign.unrecovered:
         campaign.log_event(f"did not recover: {message}")
     log_failures(campaign, found, overlapping)

@@ -16,7 +16,7 @@ import coord
 from coord.config import analyze_timing, load
 from coord.daemon.local import LocalCluster, Place, spawn
 from coord.errors import CoordError
-from tools.chaos import bystanders, lock_users
+from tools.chaos import bystanders, cgroups, lock_users
 from tools.chaos.agents import AGENTS, CLONE, GROUP_CONFIG, AgentHost, Programs, deadline
 from tools.chaos.checker import Stall
 from tools.chaos.dns import DnsServer
@@ -56,6 +56,8 @@ class Testbed(PaymentService):
         self.dns_server = DnsServer({name: host.address for name, host in self.hosts.items()})
         self.unavailable: dict[str, str] = {}
         """The parts of the testbed that are unavailable in this run, with the reason."""
+        if cgroups.process_limit(cgroups.create(folder.name, "trial")) is None:
+            self.unavailable["process limits"] = "cannot create a cgroup with the pids controller"
         self.clocks = self._create_clocks(folder)
         self.disks = self._mount_disks(folder)
         self.watchdogs = {name: Watchdog(folder / f"{name}.notify") for name in self.nodes}
@@ -96,10 +98,6 @@ class Testbed(PaymentService):
             self.agents[name], self.logs[name] = host, host.log
             if self.disks and name != CLONE:
                 self.disks[name] = FuseDisk(host.state, DISK_BYTES)
-            if host.process_limit is None:
-                self.unavailable["process limits"] = (
-                    "cannot create a cgroup with the pids controller"
-                )
 
     async def __aenter__(self) -> Self:
         await self.dns_server.open(self.folder, self.here.address)
