@@ -1,12 +1,15 @@
 """Lines have their priority in the journal, and no prefix anywhere else."""
 
+import gettext
+import logging
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
-from coord.agent.process.server_log import RELAY_VARIABLE
+from coord.agent.process.server_log import RELAY_VARIABLE, with_levels
 
 pytestmark = pytest.mark.slow
 
@@ -50,6 +53,9 @@ SERVER = [
 ]
 
 
+CATALOGS = sorted(Path("/usr/share/locale").glob("*/LC_MESSAGES/postgres-*.mo"))
+
+
 def run(folder, *arguments, is_journal=True):
     with (folder / "log").open("w") as log:
         status = os.fstat(log.fileno()) if is_journal else folder.stat()
@@ -77,3 +83,19 @@ def test_only_the_lines_of_a_database_get_priorities_and_none_is_lost(tmp_path, 
 def test_a_missing_server_is_an_error(tmp_path):
     [line] = run(tmp_path, "-c", GUARDIAN, RELAY_VARIABLE, tmp_path / "postgres")
     assert line.startswith("<3>coord-agent: cannot run")
+
+
+@pytest.mark.skipif(not CATALOGS, reason="PostgreSQL's translations are not installed")
+def test_each_of_postgresqls_languages_gets_the_same_priorities():
+    levels = {"PANIC": logging.CRITICAL, "LOG": logging.INFO, "FATAL": logging.WARNING}
+    levels |= {"INFO": logging.INFO, "ERROR": logging.WARNING, "DEBUG": logging.INFO}
+    levels |= {"WARNING": logging.WARNING}
+    for catalog in CATALOGS:
+        with catalog.open("rb") as file:
+            translate = gettext.GNUTranslations(file).gettext
+        lines, expected = [], []
+        for name, level in levels.items():
+            for label in (f"{translate(name)}:  ", translate("STATEMENT:  ")):
+                lines.append(f"12:00 UTC [7] jörg@db {label}SELECT 'PANIC:  '\n".encode())
+                expected.append(level)
+        assert [level for level, _ in with_levels(lines)] == expected, catalog

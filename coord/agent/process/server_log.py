@@ -20,16 +20,32 @@ from coord.system.threads import NoThread, start_thread
 
 RELAY_VARIABLE: Final = "COORD_RELAY_LOG"
 """With this in a program's environment, the agent asks for the relay. Older guardians ignore it."""
-_LEVEL: Final = re.compile(rb"\b([A-Z]+[1-5]?):  |\[(Note|System|Warning|ERROR)\] ")
+_LABEL: Final = re.compile(
+    rb"(?<![\w\x80-\xff])([A-Z\x80-\xff]+)[ )]?:  |\[(Note|System|Warning|ERROR)\] "
+)
 _LEVEL_WITHIN: Final = 400
 """Bytes from the start of a line."""
-_LEVELS: Final = {
-    # PostgreSQL's ERROR ends a statement, and FATAL a session, such as one that comes too early.
-    **dict.fromkeys((b"WARNING:  ", b"ERROR:  ", b"FATAL:  ", b"[Warning] "), logging.WARNING),
-    b"[ERROR] ": logging.ERROR,
-    b"PANIC:  ": logging.CRITICAL,
+_POSTGRES_NAMES: Final = (
+    # Each in English, and then as PostgreSQL translates it for lc_messages.
+    (logging.INFO, "DEBUG DEPURAÇÃO ОТЛАДКА НАЛАГОДЖЕННЯ გამართვა 디버그 调试 除錯"),
+    (logging.INFO, "LOG LOGG DZIENNIK СООБЩЕНИЕ ЗАПИСУВАННЯ ჟურნალი 로그 日志 日誌"),
+    (logging.INFO, "INFO INFORMACJA BİLGİ ИНФОРМАЦИЯ ІНФОРМАЦІЯ ინფორმაცია 정보 信息 資訊"),
+    (logging.INFO, "NOTICE HINWEIS NOTIFICA NOTIS NOTA NOT UWAGA ЗАМЕЧАНИЕ ПОВІДОМЛЕННЯ 알림 注意"),
+    (logging.WARNING, "WARNING WARNUNG ATTENTION ATTENZIONE VARNING OSTRZEŻENIE PERINGATAN AVISO"),
+    (logging.WARNING, "UYARI ПРЕДУПРЕЖДЕНИЕ ПОПЕРЕДЖЕННЯ გაფრთხილება 경고 警告"),
+    # ERROR ends a statement, and FATAL a session, such as one that comes too early.
+    (logging.WARNING, "ERROR FEHLER ERREUR ERRORE ERRO FEL BŁĄD HATA ОШИБКА ПОМИЛКА შეცდომა"),
+    (logging.WARNING, "오류 错误 錯誤"),
+    (logging.WARNING, "FATAL FATALE FATALT KATASTROFALNY ВАЖНО ФАТАЛЬНО ფატალური 치명적오류"),
+    (logging.WARNING, "致命错误 致命錯誤"),
+    (logging.CRITICAL, "PANIC PANIK PANIKA PANICO PÂNICO KRİTİK ПАНИКА ПАНІКА პანიკა 손상"),
+    (logging.CRITICAL, "灾难性错误 比致命错误还过分的错误 嚴重錯誤"),
+)
+_POSTGRES_LEVELS: Final = {
+    name.encode(): level for level, names in _POSTGRES_NAMES for name in names.split()
 }
-_CONTINUATIONS: Final = (b"DETAIL", b"HINT", b"QUERY", b"CONTEXT", b"LOCATION", b"STATEMENT")
+"""Any other label, such as DETAIL or STATEMENT, continues the message before it."""
+_MYSQL_LEVELS: Final = {b"Warning": logging.WARNING, b"ERROR": logging.ERROR}
 _PRIMARY_AWAY: Final = re.compile(rb"(?i)error (re)?connecting to|packet from server.*: Lost conn")
 """A standby of MariaDB or MySQL reports these whenever the primary stops, or starts after it."""
 
@@ -39,11 +55,13 @@ def with_levels(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
     level, is_start = logging.INFO, True
     for line in lines:
         if is_start and not line.startswith(b"\t"):
-            found = _LEVEL.search(line, 0, _LEVEL_WITHIN)
+            found = _LABEL.search(line, 0, _LEVEL_WITHIN)
             if not found:
                 level = logging.INFO
-            elif found[1] not in _CONTINUATIONS:
-                level = _LEVELS.get(found[0], logging.INFO)
+            elif found[1]:
+                level = _POSTGRES_LEVELS.get(found[1], level)
+            else:
+                level = _MYSQL_LEVELS.get(found[2], logging.INFO)
             if level == logging.ERROR and _PRIMARY_AWAY.search(line, 0, _LEVEL_WITHIN):
                 level = logging.WARNING
         is_start = line.endswith(b"\n")
