@@ -15,6 +15,7 @@ from typing import Final
 from coord.core.warnings import RouterCode, StatusWarning
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import join_address, split_address
+from coord.net.backoff import limit_backoff
 from coord.router import cancel
 from coord.router.certificates import read_certificates
 from coord.router.child import Child, find_program
@@ -42,7 +43,7 @@ from coord.router.haproxy_config import (
     render_server,
 )
 from coord.router.idle import count_idle, unanswered
-from coord.router.lost_callers import watch_callers
+from coord.router.lost_callers import SILENT_MS, watch_callers
 from coord.router.proxy import Server
 from coord.router.reset import reset_connections
 from coord.router.settings import RouterSettings
@@ -82,6 +83,8 @@ class HAProxy:
         self._outdated = False
         """Whether `prepare` found that the process must be replaced."""
         self._listeners = [listener.fileno() for listener in listeners]
+        for listener in listeners if settings.sessions else ():
+            limit_backoff(listener, SILENT_MS // 1000)
         self._child: Child | None = None
         self._files = ExitStack()
         self._admin = Admin("")

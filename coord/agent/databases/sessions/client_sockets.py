@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Self
 
+from coord.net.backoff import limit_backoff
 from coord.system import descriptors
 
 IP_MINTTL: Final = 21
@@ -104,6 +105,11 @@ class ClientSocket:
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in zip(KEEPALIVE_OPTIONS, keepalive, strict=True):
                 connection.setsockopt(socket.SOL_TCP, option, value)
+
+    def limit_backoff(self, silent_s: int) -> None:
+        """Lets `unreachable_ms` tell in that time, also if the client has long stopped reading."""
+        with self._open() as connection:
+            limit_backoff(connection, silent_s)
 
     def unreachable_ms(self) -> int:
         """Since the client's host last answered, if it has ignored several packets, or else 0. The

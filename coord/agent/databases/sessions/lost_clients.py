@@ -37,5 +37,6 @@ def close_lost(sockets: Sockets) -> None:
             # Other values than the system's are the operator's choice, or were set here.
             if keepalive == system and keepalive.limit_s > KEEPALIVE.limit_s:
                 socket.set_keepalive(keepalive := KEEPALIVE)
+            socket.limit_backoff(keepalive.limit_s)
             if socket.unreachable_ms() >= keepalive.limit_s * 1000:
                 socket.shut_down()
