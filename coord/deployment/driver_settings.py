@@ -33,6 +33,15 @@ _KERNEL: Final = (
     "net.ipv4.tcp_keepalive_intvl=2 net.ipv4.tcp_keepalive_probes=5 net.ipv4.tcp_retries2=6`, "
     f"or {_OWN_ROUTER}."
 )
+_LIBPQ_ONLY: Final = (
+    "This URL is for programs that use libpq, such as psql, psycopg, Ruby's pg and PHP's pgsql. "
+    "With other drivers, such as pgx, asyncpg and JDBC, its parameters make the login fail or have "
+    "no effect."
+)
+_GO_PROBES: Final = (
+    "Its options cannot shorten TCP's limits, so a call to a lost host hangs for minutes unless "
+    f"its context has a deadline. To end such calls without one, {_OWN_ROUTER}."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,8 +131,15 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
         **(primary if target.has_standbys else {}),
         **tls,
     )
+    # pgx sends libpq's keepalive parameters to the server, which refuses them.
+    pgx = {"connect_timeout": CONNECT_TIMEOUT_S, **primary, **tls}
+    if pooled:
+        pgx["default_query_exec_mode"] = "cache_describe"  # It names no prepared statements.
+    pgx_url = _url(f"postgresql://{user}@{target.listed}/{user}", **pgx)
+    if several and ":" in hosts:  # Go's URL parser takes an IPv6 address only as the sole host.
+        pgx_url = _url(f"postgresql://{user}@/{user}", host=hosts, port=ports, **pgx)
     found = {
-        "psql": _settings(url),
+        "psql": _settings(url, _LIBPQ_ONLY),
         "psycopg": _settings(url, unprepared, keep, old),
         "sqlalchemy": _settings(f"postgresql+psycopg://{sqlalchemy}", unprepared, keep, old),
         "sqlalchemy-psycopg2": _settings(f"postgresql+psycopg2://{sqlalchemy}", keep),
@@ -135,6 +151,7 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
             f"It does not notice that a host is silent. To survive a host's loss, {_OWN_ROUTER}.",
         ),
         "jdbc": _settings(_url(f"jdbc:postgresql://{target.listed}/{user}", **jdbc), _KERNEL),
+        "pgx": _settings(pgx_url, keep, _GO_PROBES),
     }
     if not target.has_standbys:
         # Without ssl.host, it checks the certificate of an IP address for the name localhost.
@@ -151,8 +168,12 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
     command = [database, "--protocol=tcp", *(f"--{key}={value}" for key, value in login.items())]
     jdbc = {"user": user, "connectTimeout": CONNECT_TIMEOUT_S * 1000}
     if database == "mariadb":
-        scheme, verify, jdbc_note = "mariadb:sequential", "--ssl-verify-server-cert", ""
-        jdbc |= {"tcpKeepIdle": _PROBE_AFTER_S, "tcpKeepInterval": 2, "tcpKeepCount": 5}
+        scheme, verify = "mariadb:sequential", "--ssl-verify-server-cert"
+        jdbc_note = (
+            f"On Linux, adding `&tcpKeepIdle={_PROBE_AFTER_S}&tcpKeepInterval=2&tcpKeepCount=5` "
+            "can replace the three keepalive settings of the kernel. On Windows, that can make "
+            "every connection fail."
+        )
         # Connector/J 2 ignores sslMode.
         jdbc |= {"sslMode": "verify-full", "serverSslCert": ca, "useSsl": "true"} if ca else {}
     else:
@@ -175,6 +196,12 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
     sqlalchemy = f"mysql+pymysql://{user}@{join_address(host, port)}/{user}"
     probes = f"enableKeepAlive: true, keepAliveInitialDelay: {_PROBE_AFTER_S * 1000}"
     jdbc_url = _url(f"jdbc:{scheme}://{target.listed}/{user}", **jdbc)
+    # A DSN cannot name a CA. Go reads that variable in addition to the system's directories.
+    go = {"timeout": f"{CONNECT_TIMEOUT_S}s"} | ({"tls": "true"} if ca else {})
+    go_note = bool(ca) * (
+        f"Set SSL_CERT_FILE={ca} on Linux, or pass that CA to mysql.RegisterTLSConfig and put its "
+        "name in place of `true`."
+    )
     return {
         database: _settings(shlex.join([*command, "--password"]), note),
         "pymysql": _settings(repr({**login, **pymysql}), note),
@@ -183,6 +210,12 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
         "django": _settings(repr(_django("mysql", user, host, str(port), mysqlclient)), note, old),
         "mysql2": _for_node(target, probes, "verifyIdentity: true", unchecked),
         "jdbc": _settings(jdbc_url, _KERNEL, jdbc_note),
+        "go-sql-driver": _settings(
+            _url(f"{user}@tcp({join_address(host, port)})/{user}", **go),
+            target.single_note,
+            go_note,
+            _GO_PROBES,
+        ),
     }
 
 

@@ -55,6 +55,7 @@ def installations(database):
             java,
             {"CLASSPATH": DEBIAN / "share/java/*"},
         ),
+        "Go": ("pgx|go-sql-driver", [DRIVERS / "golang/pool"], {}),
         "installed": ("psql|mariadb|mysql", shell, {"PATH": f"{ROOT}/.venv/mysql/bin:{path}"}),
         "newest libpq": ("psql", shell, {"PATH": f"{DRIVERS}/libpq/env/bin:{path}"}),
         "libpq 14": ("psql", shell, {"PATH": f"{DRIVERS}/libpq14/env/bin:{path}"}),
@@ -133,6 +134,8 @@ def failures(database, directory, tried, name):
         "QUERY": f"SELECT CASE WHEN {standby} THEN 'standby' ELSE 'primary' END AS answer",
         "JDK_JAVA_OPTIONS": f"-Djavax.net.ssl.trustStore={directory}/trust",
     }
+    if name == "Go":
+        variables["SSL_CERT_FILE"] = directory / "certs/ca.crt" if database != "postgres" else ""
     lines = "".join(f"{driver} {text}\n" for driver, _, text, _ in own)
     if name == "Debian's Python":  # The notes name these limits of psycopg and mysqlclient.
         lines = re.sub(rf"(?m)^(psycopg .*){SILENT}", rf"\g<1>{REFUSING}", lines)

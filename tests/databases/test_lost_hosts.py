@@ -156,6 +156,9 @@ class Shop:
         command = [DRIVERS / "pypi/python" if downloaded else sys.executable, PROGRAMS / "pool.py"]
         if driver in ("node-postgres", "mysql2"):
             command = ["node", PROGRAMS / "pool.js"]
+        elif driver in ("pgx", "go-sql-driver"):
+            command = [DRIVERS / "golang/pool"]
+            variables["SSL_CERT_FILE"] = self.directory / "certs/ca.crt"
         elif driver == "jdbc":
             trust = f"-Djavax.net.ssl.trustStore={self.directory}/trust"
             command = ["java", "-XX:TieredStopAtLevel=1", trust, PROGRAMS / "Pool.java"]

@@ -91,3 +91,31 @@ def test_asyncpg_can_parse_a_list_with_both_address_families(tmp_path):
     shop = generate(tmp_path, "--host n3=fd00::3 --database postgres --router 6432")
     url = urlparse(printed(shop)["write"]["asyncpg"]["text"])
     assert url.netloc == "orders@[fd00::3]:6432,10.0.0.1:6432,10.0.0.2:6432"
+
+
+def test_go_gets_only_parameters_that_its_drivers_know(tmp_path):
+    """They send all others to the server, which refuses the login."""
+    shop = generate(tmp_path, "--database postgres --router 6432")
+    coordctl(shop, "service add stock --host n1 --database mariadb --router 6306")
+    found = printed(shop)["write"]
+    assert found["pgx"]["text"] == (
+        "postgresql://orders@10.0.0.1:6432,10.0.0.2:6432/orders"
+        f"?connect_timeout=5&sslmode=verify-full&sslrootcert={shop}/certs/ca.crt"
+    )
+    assert "use libpq" in found["psql"]["notes"][0]
+    text = coordctl(shop, "service connection stock go-sql-driver")
+    assert "stock@tcp(10.0.0.1:6306)/stock?timeout=5s&tls=true\n" in text
+    assert f"SSL_CERT_FILE={shop}/certs/ca.crt" in text
+
+
+def test_pgx_gets_a_list_with_ipv6_addresses_as_parameters(tmp_path):
+    shop = generate(tmp_path, "--host n3=fd00::3 --database postgres --router 6432")
+    url = urlparse(printed(shop)["write"]["pgx"]["text"])
+    assert url.netloc == "orders@"
+    assert url.query.startswith("host=10.0.0.1,10.0.0.2,fd00::3&port=6432,6432,6432&")
+
+
+def test_mariadbs_jdbc_url_has_no_socket_option_that_windows_lacks(tmp_path):
+    jdbc = printed(generate(tmp_path, "--database mariadb --router 6432"))["write"]["jdbc"]
+    assert not re.search("tcpKeep(Idle|Interval|Count)", jdbc["text"])
+    assert "tcpKeepIdle" in jdbc["notes"][1]
