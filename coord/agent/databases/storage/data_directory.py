@@ -20,6 +20,7 @@ from coord.agent.databases.storage.flags import Flag
 from coord.agent.databases.storage.layout import MYSQL, POSTGRES, Layout, is_empty, work_directories
 from coord.agent.databases.storage.leftovers import adopt_leftovers
 from coord.agent.databases.storage.lock_files import may_be_server
+from coord.agent.databases.storage.lost_source import watch_source
 from coord.agent.databases.storage.replacement import NEW, SEALED, Replacement
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import Processes
@@ -95,7 +96,11 @@ class DataDirectory:
             raise Unavailable(f"cannot use the primary's address {primary!r}: {error}") from None
         values = {"target": str(target), "host": host, "port": str(port)}
         values["user"] = self._settings.remote_role
-        await self._run_command(processes, "clone_command", values, environment)
+        watching = asyncio.create_task(watch_source(host, f"COORD_CLONE_TARGET={target}"))
+        try:
+            await self._run_command(processes, "clone_command", values, environment)
+        finally:
+            watching.cancel()
 
     async def run_bootstrap_command(self, processes: Processes, target: Path) -> None:
         """Raises Unavailable if it fails."""
