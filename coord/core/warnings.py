@@ -161,6 +161,7 @@ class ReplicationCode:
     LOGICAL_SLOTS_AT_RISK = Code("Logical replication slots would not survive a failover.")
     PHYSICAL_SLOTS_AT_RISK = Code("Other programs' physical slots exist only on the primary.")
     SUBSCRIPTIONS_AT_RISK = Code("Subscriptions could miss changes in a failover.")
+    VACUUM_HELD_BACK = Code("VACUUM keeps old rows for a lost standby.")
     WAL_ARCHIVE_FOREIGN = Code("The archive has a later timeline than the primary's.")
     AGENT_LOGIN_FAILS = Code("The server runs, but the agent cannot log in.")
 

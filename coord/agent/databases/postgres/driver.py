@@ -425,7 +425,11 @@ class PostgresDriver(ServerDriver):
         if change == RoleChange.PROMOTE:
             await self._open(role_context)
             if server.marked(Flag.FIRST_SQL) and server.settings.first_sql:
-                await server.query(server.settings.first_sql.read_text())
+                try:
+                    await server.query("RESET search_path")
+                    await server.query(server.settings.first_sql.read_text())
+                finally:
+                    await server.disconnect()
                 server.mark(Flag.FIRST_SQL, on=False)
         elif change == RoleChange.DEMOTE:
             await self._demote()

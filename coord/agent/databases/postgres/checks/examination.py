@@ -57,9 +57,11 @@ FILES: Final = """
 SELECT lower(name), setting, sourcefile, sourceline, applied, error IS NOT NULL
 FROM pg_file_settings WHERE sourcefile IS NOT NULL ORDER BY seqno"""
 PARAMETERS: Final = """
-SELECT name, context = 'postmaster', vartype = 'string', source, current_setting(name),
+SELECT name, context = 'postmaster', vartype = 'string', source,
+    CASE source WHEN 'session' THEN coalesce(reset_val, '') ELSE current_setting(name) END,
     coalesce(reset_val, ''), coalesce(boot_val, ''), pending_restart
 FROM pg_settings"""
+"""It shows the clients' values of what the agent has set in its session."""
 SLOTS: Final = """
 SELECT slot_type, slot_name, active OR slot_type = 'logical' OR pg_is_in_recovery()
 FROM pg_replication_slots slot

@@ -192,7 +192,8 @@ class Configuration:
             for name, value in (*runtime.items(), *map(parse_option, settings.options))
             if name not in parameters.MANAGED and name not in forced
         ]
-        defaults = parameters.defaults(data_version(self._data) or 0)
+        standby = (self._data / Flag.STANDBY).exists()
+        defaults = parameters.defaults(data_version(self._data) or 0, standby=standby)
         write_file(settings, DEFAULTS_CONF, HEADER + format_lines(defaults.items()))
         write_file(settings, MANAGED_CONF, HEADER + format_lines((*lines, *forced.items())))
         if self._is_external(file):

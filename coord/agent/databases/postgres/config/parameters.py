@@ -8,6 +8,8 @@ from typing import Final
 
 from coord.agent.databases.postgres.config.conf_syntax import is_true, to_int
 
+SLOT_SYNC_VERSION: Final = 17
+"""The first version whose logical slots can survive a failover."""
 UPSTREAM: Final = frozenset({"primary_conninfo", "primary_slot_name"})
 RECOVERY_TARGETS: Final = frozenset(
     f"recovery_target{suffix}" for suffix in ("", "_lsn", "_name", "_time", "_xid")
@@ -36,21 +38,27 @@ DEFAULTS: Final = {
     # pg_rewind needs this or data checksums.
     "wal_log_hints": "on",
     "wal_keep_size": "1GB",
-    # A standby connects to a new primary at once, not after 5 s.
-    "wal_retrieve_retry_interval": "200ms",
-    "wal_sender_timeout": "10s",
-    "wal_receiver_timeout": "10s",
     # A standby that stays away must not fill the primary's disk.
     "max_slot_wal_keep_size": "16GB",
 }
+STANDBY_DEFAULTS: Final = {
+    # A standby connects to a new primary at once, not after 5 s.
+    "wal_retrieve_retry_interval": "200ms",
+    "wal_receiver_timeout": "10s",
+}
+"""On a primary, these would apply to the user's subscriptions."""
+SENDER_TIMEOUT: Final = "10s"
+"""The wal_sender_timeout of a standby's own connection. As the server's, it would also cut a
+logical consumer that pauses."""
 
 
-def defaults(version: int) -> dict[str, str]:
+def defaults(version: int, *, standby: bool = False) -> dict[str, str]:
     """The values that apply where the user has set none."""
     # Syncing file by file after a crash can take minutes. syncfs reports errors since Linux 5.8.
     linux = tuple(int(part) for part in re.findall(r"\d+", os.uname().release)[:2])
     syncfs = version >= 14 and os.uname().sysname == "Linux" and linux >= (5, 8)
-    return DEFAULTS | ({"recovery_init_sync_method": "syncfs"} if syncfs else {})
+    values = DEFAULTS | (STANDBY_DEFAULTS if standby else {})
+    return values | ({"recovery_init_sync_method": "syncfs"} if syncfs else {})
 
 
 def corrections(configured: Mapping[str, str], *, synchronous: bool) -> dict[str, str]:

@@ -13,6 +13,7 @@ from coord.agent.databases.postgres.provisioning.rewind import CannotRewind, Rew
 from coord.agent.databases.postgres.provisioning.temporary import run_first_sql
 from coord.agent.databases.postgres.provisioning.tools import Tools
 from coord.agent.databases.postgres.server.local import Server, slot_of
+from coord.agent.databases.postgres.server.session_settings import program_options
 from coord.agent.databases.replication.timeline import ControlFile, read_control
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import POSTGRES, DataDirectory, run_tool
@@ -198,7 +199,7 @@ class Cloner:
         argv = [
             *(self._tools.path("pg_basebackup", major), "-D", str(new), "-c", "fast"),
             *("-X", "stream", "--slot", self._slot, "--no-sync", "--no-password"),
-            *("-d", self._server.conninfo(primary, password="")),
+            *("-d", self._server.conninfo(primary, password="", options=program_options(major))),
         ]
         wal = self._server.data / "pg_wal"
         if await self.directory.in_thread(lambda: leads_elsewhere(wal)):

@@ -5,8 +5,10 @@ import struct
 from pathlib import Path
 from typing import Final
 
+from coord.agent.databases.postgres.config.binaries import data_version
 from coord.agent.databases.postgres.provisioning.tools import ToolResult, Tools
 from coord.agent.databases.postgres.server.local import Server
+from coord.agent.databases.postgres.server.session_settings import program_options
 from coord.agent.databases.replication.timeline import lsn
 from coord.agent.databases.settings import Database
 from coord.agent.databases.storage import files
@@ -110,7 +112,8 @@ class Rewinder:
 
     async def _pg_rewind(self, primary: str, restore_command: str, *, expendable: bool) -> None:
         directory, settings = self._directory, self._server.settings
-        source = self._server.conninfo(primary, password="", dbname="postgres")
+        options = program_options(await directory.in_thread(lambda: data_version(self._data)) or 0)
+        source = self._server.conninfo(primary, password="", dbname="postgres", options=options)
         argv = [self._tools.path("pg_rewind"), "--no-ensure-shutdown", "--no-sync"]
         target = await directory.check_out(expendable=expendable)
         if restore_command:

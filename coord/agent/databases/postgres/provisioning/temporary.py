@@ -17,7 +17,7 @@ from coord.agent.databases.postgres.config.binaries import data_version
 from coord.agent.databases.postgres.config.conf_syntax import INCLUDES, format_lines
 from coord.agent.databases.postgres.config.configuration import LOCATIONS, USER_CONF, Configuration
 from coord.agent.databases.postgres.config.settings import Postgres
-from coord.agent.databases.postgres.server.connections import SESSION_OPTIONS
+from coord.agent.databases.postgres.server import session_settings
 from coord.agent.databases.postgres.server.local import is_ready
 from coord.agent.process.guardian_client import Processes
 from coord.errors import StorageError
@@ -96,8 +96,9 @@ class TemporaryServer:
 
     async def psql(self, failure: str, *arguments: str, directory: Path | None = None) -> None:
         settings = self._settings
+        options = session_settings.script_options(data_version(self._data) or 0)
         argv = (
-            *("env", "-C", str(directory or self._scratch.path), f"PGOPTIONS={SESSION_OPTIONS}"),
+            *("env", "-C", str(directory or self._scratch.path), f"PGOPTIONS={options}"),
             *(str(settings.program("psql").absolute()), "-Xqw", "-o", os.devnull),
             *("-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=terse", "-d", "postgres", *arguments),
         )

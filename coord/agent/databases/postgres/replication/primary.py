@@ -11,12 +11,14 @@ from typing import Final
 from coord.agent.databases.lineage.group_record import GroupState, nearby
 from coord.agent.databases.postgres.archive.foreign import foreign_timeline
 from coord.agent.databases.postgres.config.binaries import data_version
+from coord.agent.databases.postgres.config.parameters import SLOT_SYNC_VERSION
 from coord.agent.databases.postgres.monitor import Context, Monitor
 from coord.agent.databases.postgres.replication import external, slots, verify
 from coord.agent.databases.postgres.replication.commit_waits import (
     PostgresCancellations,
     read_waits,
 )
+from coord.agent.databases.postgres.replication.held_rows import HeldRows
 from coord.agent.databases.postgres.server import roles
 from coord.agent.databases.postgres.server.local import NO_STANDBY, slot_of
 from coord.agent.databases.postgres.server.session import SqlSession
@@ -48,6 +50,7 @@ from coord.system.timeouts import scaled
 log = logging.getLogger("coord.agent")
 
 SLOTS_CYCLE_S: Final = 1.0
+HELD_ROWS_CYCLE_S: Final = 5.0
 ARCHIVE_CYCLE_S: Final = 10.0
 FAST_CYCLE_S: Final = 0.05
 FAST_MS: Final = 10_000
@@ -91,6 +94,9 @@ class PrimaryMonitor(Monitor):
         self._accepts_writes = False
         """Set by the first `start`, and never cleared. Before that, settings are applied without
         pausing commits, and without noting which standbys the old settings left out."""
+        self._has_standby_defaults = False
+        """The files were last written before the promotion, which needs those defaults."""
+        self._held_rows = HeldRows(context.server, self._session)
         self._stalls = StallTimer()
         self._stalled = False
         """At the last cycle, a commit had waited too long for a standby, according to `_stalls`."""
@@ -118,7 +124,9 @@ class PrimaryMonitor(Monitor):
         """The warnings name what a failover endangers, such as commits that wait for no standby."""
         if self._synchronous_mode == SynchronousMode.STRICT and len(self._members) < 2:
             return False
-        return self._sync.protects_commits and not self.warnings
+        harmless = ReplicationCode.VACUUM_HELD_BACK
+        endangers = any(text for code, text in self._warnings.items() if code is not harmless)
+        return self._sync.protects_commits and not endangers
 
     async def claim(
         self,
@@ -171,7 +179,7 @@ class PrimaryMonitor(Monitor):
         if server.marked(Flag.RECOVERY):  # Archive recovery does not start without a command.
             configured = server.configuration.configured().get("restore_command")
             options["restore_command"] = configured or "false"
-        if (data_version(server.data) or 0) >= slots.SLOT_SYNC_VERSION:
+        if (data_version(server.data) or 0) >= SLOT_SYNC_VERSION:
             # The consumer of a failover slot must not get ahead of a possible successor.
             successors = sorted({*awaited.members, *self._sync.promotable[1:]} - {PAUSED})
             names = ",".join(map(slot_of, successors))
@@ -242,6 +250,7 @@ class PrimaryMonitor(Monitor):
     async def start(self, *, promoted: bool = False) -> None:
         """Starts monitoring. Call it once the server accepts writes."""
         self._accepts_writes = True
+        self._has_standby_defaults |= promoted
         self._warn(
             ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)
         )
@@ -250,6 +259,7 @@ class PrimaryMonitor(Monitor):
         self._fast_until_ms = self._context.clock.node_ms() + scaled(FAST_MS)
         self._repeat("manage synchronous standbys", self._cycle)
         self._repeat("maintain replication slots", self._maintain_slots)
+        self._repeat("release the rows that lost standbys hold", self._release_rows)
         self._repeat("maintain the agents' roles", self._maintain_roles)
         self._tasks.append(asyncio.create_task(self._check_archive(state.timeline)))
         if self._synchronous_mode != SynchronousMode.OFF:
@@ -352,10 +362,12 @@ class PrimaryMonitor(Monitor):
             if sync.applied:
                 log.warning("%s; restoring the agent's setting", problem)
             sync.applied = False
+        if problem or self._has_standby_defaults:
             # At once, because the next step may have to wait for the coordinator.
             with suppress(CoordError, OSError):
                 await self._pause_commits(self._awaited)
                 await self._write_and_reload()
+                self._has_standby_defaults = False
 
     async def _update_without_leaving(self, position: int, streaming: dict[str, int]) -> None:
         """A standby that is about to restart counts as lost while it still confirms commits."""
@@ -430,6 +442,16 @@ class PrimaryMonitor(Monitor):
         subscriptions = await external.subscription_warning(self._session, self._synchronous_mode)
         self._warn(ReplicationCode.SUBSCRIPTIONS_AT_RISK, subscriptions)
         return SLOTS_CYCLE_S
+
+    async def _release_rows(self) -> float:
+        holds = await self._held_rows.release(self._context.clock.node_ms())
+        names = ", ".join(sorted(self._member_of(one.slot) for one in holds))
+        rows = "rows" if any(one.xmin for one in holds) else "catalog rows"
+        self._warn(
+            ReplicationCode.VACUUM_HELD_BACK,
+            names and f"VACUUM keeps old {rows} for {names}: bring it back, or remove the member",
+        )
+        return HELD_ROWS_CYCLE_S
 
     async def _maintain_roles(self) -> None:
         if self._roles_due:

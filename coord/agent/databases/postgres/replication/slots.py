@@ -5,12 +5,12 @@ import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from coord.agent.databases.postgres.config.parameters import SLOT_SYNC_VERSION
 from coord.agent.databases.postgres.server.local import slot_of
 from coord.agent.databases.postgres.server.session import SqlSession
 
 log = logging.getLogger("coord.agent")
 
-SLOT_SYNC_VERSION: Final = 17
 MEMBER_SLOT: Final = re.compile(r"coord_\w+_[0-9a-f]{8}")
 # Through JSON, because `failover` and `synced` exist only from version 17 on.
 SLOTS: Final = """

@@ -9,6 +9,7 @@ from typing import Final
 
 from coord.agent.databases.lineage.group_record import GroupState
 from coord.agent.databases.lineage.rules import PromotionStep
+from coord.agent.databases.postgres.config.configuration import DEFAULTS_CONF
 from coord.agent.databases.postgres.monitor import Context, Monitor
 from coord.agent.databases.postgres.replication import eligibility, slots, verify
 from coord.agent.databases.postgres.server.connections import sqlstate
@@ -50,6 +51,11 @@ SENDER: Final = """
 SELECT sync_state IN ('sync', 'quorum')
 FROM pg_stat_replication JOIN pg_replication_slots ON active_pid = pid WHERE slot_name = %s"""
 HAS_STANDBY: Final = "SELECT FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')"
+SETS_SENDER_TIMEOUT: Final = f"""
+SELECT source IN ('configuration file', 'command line')
+    AND coalesce(sourcefile, '') NOT LIKE '%/{DEFAULTS_CONF}'
+FROM pg_settings WHERE name = 'wal_sender_timeout'"""
+"""A default of a role or database does not apply to physical replication."""
 WAL_REMOVED: Final = """
 SELECT min(right(name, 16) COLLATE "C") > right(pg_walfile_name(%s::pg_lsn), 16)
 FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$'"""
@@ -449,6 +455,7 @@ class StandbyMonitor(Monitor):
         if now < self._slots_due_ms:
             return
         self._slots_due_ms = now + scaled(SLOTS_CYCLE_MS)
+        ((server.sets_sender_timeout[address],),) = await self._remote.query(SETS_SENDER_TIMEOUT)
         members = await context.other_members()
         local = await slots.maintain_member_slots(self.session, members, standby=True)
         remote = await slots.read_slots(self._remote)

@@ -17,6 +17,11 @@ from coord.agent.databases.postgres.config.conf_syntax import is_true
 from coord.agent.databases.postgres.config.configuration import Configuration
 from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.databases.postgres.server.login import LoginError, log_in
+from coord.agent.databases.postgres.server.session_settings import (
+    AT_LOGIN,
+    LOCAL_COMMITS,
+    as_options,
+)
 from coord.agent.databases.sessions.client_sessions import AGENT_NAME
 from coord.errors import CoordError, Unavailable
 from coord.net.addresses import split_host_port
@@ -25,11 +30,14 @@ from coord.system.timeouts import scaled
 log = logging.getLogger("coord.agent")
 
 CONNECT_S: Final = 3
-SESSION_OPTIONS: Final = (
-    # The agent's own writes must not wait for standbys that it is about to configure.
-    "-c synchronous_commit=local -c jit=off -c statement_timeout=0 "
-    "-c default_transaction_read_only=off"
-)
+LOST_HOST_LIMITS: Final = {
+    "keepalives_idle": "5",
+    "keepalives_interval": "1",
+    "keepalives_count": "9",
+    "tcp_user_timeout": "14000",
+}
+"""A connection ends when the other host has answered no packet for 14 s. Data that are sent during
+that time begin it again, so it ends within 30 s. The kernel of a slow server still answers."""
 NO_TLS: Final = "server does not support SSL"
 INVALID_AUTHORIZATION: Final = "28"
 """A class of SQLSTATEs."""
@@ -83,6 +91,7 @@ class Connector:
             "user": self.role(address),
             "password": self.passwords(address).of(address),
             "connect_timeout": str(round(scaled(CONNECT_S))),
+            **(LOST_HOST_LIMITS if address != self.local else {}),
             **dict(self._settings.tls),
             "sslmode": overrides.get("sslmode") or self._fixed_mode(address) or offered,
             **overrides,
@@ -106,7 +115,8 @@ class Connector:
         return connection
 
     async def _connect(self, address: str, **overrides: str) -> psycopg.AsyncConnection[Any]:
-        values = {"dbname": "postgres", "options": SESSION_OPTIONS, "target_session_attrs": "any"}
+        values = {"dbname": "postgres", "target_session_attrs": "any"}
+        values["options"] = as_options(AT_LOGIN | LOCAL_COMMITS)
         values["client_encoding"] = "UTF8"  # With SQL_ASCII, psycopg returns text as bytes.
         values["application_name"] = AGENT_NAME
         has_certificate = "sslcert" in dict(self._settings.tls) or "PGSSLCERT" in os.environ

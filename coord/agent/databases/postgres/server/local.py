@@ -14,13 +14,20 @@ from typing import Any, Final
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-from coord.agent.databases.postgres.config.binaries import version_problem
+from coord.agent.databases.postgres.config.binaries import data_version, version_problem
 from coord.agent.databases.postgres.config.configuration import MANAGED_CONF, Configuration
 from coord.agent.databases.postgres.config.files import remove_file, write_file
-from coord.agent.databases.postgres.config.parameters import LIMITS, RECOVERY_TARGETS, segment_size
+from coord.agent.databases.postgres.config.parameters import (
+    LIMITS,
+    RECOVERY_TARGETS,
+    SENDER_TIMEOUT,
+    SLOT_SYNC_VERSION,
+    segment_size,
+)
 from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.databases.postgres.server.adoption import Adoption, upstream_of
 from coord.agent.databases.postgres.server.connections import Connector, one_line, rows
+from coord.agent.databases.postgres.server.session_settings import as_options
 from coord.agent.databases.replication.timeline import ControlFile, read_control
 from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.data_directory import POSTGRES, is_empty
@@ -116,8 +123,12 @@ class Server:
         self._member = member
         self._adoption = Adoption(settings, member)
         self._connector = Connector(settings)
-        self._upstream_login = (False, "")
-        """Whether the followed server offered TLS, and its password, at the last `follow`."""
+        self.sets_sender_timeout: dict[str, bool] = {}
+        """By address: whether the user has set wal_sender_timeout on that server. Until that is
+        known, it is taken to be configured like this one."""
+        self._upstream_login: tuple[bool, str, bool | None] = (False, "", None)
+        """At the last `follow`: whether that server offered TLS, its password, and its entry in
+        `sets_sender_timeout`."""
         self._connection: psycopg.AsyncConnection[Any] | None = None
         """The connection of `query`. It is dropped after an error or a cancellation, and the next
         query opens another."""
@@ -200,20 +211,31 @@ class Server:
         nosync = self.settings.nosync and self.settings.synchronous_mode != SynchronousMode.OFF
         if upstream_of(self.configuration.written()).get("sslmode") == "require":
             self._connector.assume_tls(primary)
-        offered_tls = self._connector.offers_tls(primary)
+        login = self._connector.offers_tls(primary), password, self.sets_sender_timeout.get(primary)
         conninfo = self.conninfo(
             primary,
             application_name=f"{slot}_nosync" if nosync else slot,
             dbname="postgres",
+            options=self._streaming_options(primary),
             password="",
             passfile=str(self.data.absolute() / PASSWORD_FILE),
         )
         self._configure(awaited, (conninfo, slot))
-        self._upstream_login = (offered_tls, password)
+        self._upstream_login = login
+
+    def _streaming_options(self, primary: str) -> str:
+        """Few, because the server cuts primary_conninfo off at 1023 bytes."""
+        own, values = self.configuration.configured().get("wal_sender_timeout"), {}
+        if not self.sets_sender_timeout.get(primary, own is not None):
+            values["wal_sender_timeout"] = own or SENDER_TIMEOUT
+        if (data_version(self.data) or 0) >= SLOT_SYNC_VERSION:  # Its worker sleeps for 30 s.
+            values["idle_session_timeout"] = "0"
+        return as_options(values)
 
     def login_changed(self, primary: str) -> bool:
-        """Whether `follow` must be repeated for another sslmode or password."""
-        return (self._connector.offers_tls(primary), self.password(primary)) != self._upstream_login
+        """Whether `follow` must be repeated for another sslmode, password or options."""
+        login = self._connector.offers_tls(primary), self.password(primary)
+        return (*login, self.sets_sender_timeout.get(primary)) != self._upstream_login
 
     def password(self, address: str) -> str:
         """The one that the server there has accepted last."""

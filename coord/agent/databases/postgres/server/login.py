@@ -20,6 +20,7 @@ from psycopg import pq
 from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_conninfo
 
 from coord.agent.databases.checks.scratch import decode
+from coord.agent.databases.postgres.server.session_settings import after_login
 
 DEFAULT, VERBOSE = 1, 2
 CODE: Final = re.compile(r"(?<=:  )([0-9A-Z]{5}): ")
@@ -36,8 +37,8 @@ class LoginError(psycopg.OperationalError):
 
 
 async def log_in(conninfo: str, timeout_s: float) -> psycopg.AsyncConnection[Any]:
-    """Returns a connection in autocommit mode. Tries each address of the host for `timeout_s`.
-    Raises psycopg.Error, preferably an answer of the server."""
+    """Returns a connection in autocommit mode, with the settings of `after_login`. Tries each
+    address of the host for `timeout_s`. Raises psycopg.Error, preferably the server's answer."""
     errors = []
     for attempt in await conninfo_attempts_async(conninfo_to_dict(conninfo)):
         try:
@@ -63,14 +64,32 @@ async def _attempt(conninfo: str) -> psycopg.AsyncConnection[Any]:
             await _ready(pgconn.socket, writing=status == pq.PollingStatus.WRITING)
             # It reads certificates, and psycopg's method would hold the GIL meanwhile.
             status = _libpq().PQconnectPoll(ctypes.c_void_p(pgconn.pgconn_ptr))
-        _set_verbosity(pgconn, DEFAULT)
         pgconn.nonblocking = 1
+        await execute(pgconn, after_login(pgconn.server_version // 10_000))
+        _set_verbosity(pgconn, DEFAULT)
         connection: psycopg.AsyncConnection[Any] = psycopg.AsyncConnection(pgconn)
         await connection.set_autocommit(True)
     except BaseException:
         pgconn.finish()
         raise
     return connection
+
+
+async def execute(pgconn: pq.abc.PGconn, command: str) -> None:
+    """Returns once the command has ended or begun to stream. Unlike psycopg's method, it does not
+    wait for the server when it is cancelled. Raises psycopg.Error."""
+    pgconn.send_query(command.encode())
+    while pgconn.flush():
+        await _ready(pgconn.socket, writing=True)
+    while True:
+        while pgconn.is_busy():
+            await _ready(pgconn.socket, writing=False)
+            pgconn.consume_input()
+        result = pgconn.get_result()
+        if result is None or result.status == pq.ExecStatus.COPY_BOTH:
+            return
+        if result.status == pq.ExecStatus.FATAL_ERROR:
+            raise LoginError(decode(result.error_message))
 
 
 async def _ready(socket: int, *, writing: bool) -> None:

@@ -10,8 +10,9 @@ import psycopg
 
 from coord.agent.databases.postgres.server.connections import rows, unavailable
 from coord.agent.databases.postgres.server.local import Server
+from coord.agent.databases.postgres.server.session_settings import AT_LOGIN, as_options
 
-OPTIONS: Final = "-c jit=off -c statement_timeout=0"
+OPTIONS: Final = as_options(AT_LOGIN)
 """No synchronous_commit here: monitoring must see the value that clients get."""
 
 
