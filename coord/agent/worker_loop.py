@@ -22,11 +22,11 @@ POLL_S: Final = 0.1
 CLOSE_S: Final = 1.0
 
 _agent_loop: ContextVar[asyncio.AbstractEventLoop] = ContextVar("agent_loop")
-"""Set in each call of a worker, and so in all tasks that it starts."""
+"""The agent's loop, in each call of a worker and its tasks."""
 
 
 class WorkerLoop:
-    """Has its own pool for `asyncio.to_thread`. Create and use it in the agent's loop."""
+    """A thread with its own event loop and pool, used from the agent's loop."""
 
     def __init__(self, name: str) -> None:
         """Raises NoThread."""
@@ -48,7 +48,7 @@ class WorkerLoop:
         return await asyncio.wrap_future(self.start(work))
 
     def start(self, work: Work[T]) -> Future[T]:
-        """Calls begin in the order in which they are started."""
+        """Starts `work`, after all calls that were started earlier."""
         agent = asyncio.get_running_loop()
 
         async def run() -> T:
@@ -60,7 +60,7 @@ class WorkerLoop:
         return asyncio.run_coroutine_threadsafe(run(), self._loop)
 
     async def cancel_tasks(self) -> None:
-        """Does not wait long for them."""
+        """Cancels all tasks, and waits briefly."""
         await asyncio.wait([asyncio.wrap_future(self.start(_cancel_others))], timeout=CLOSE_S)
 
     def _count_begun(self) -> None:

@@ -72,7 +72,7 @@ class DriverThread(DatabaseDriver):
     async def open(
         cls, member: str, create: Callable[[], ServerDriver], hooks: HookDriver, clock: Clock
     ) -> Self:
-        """`hooks` run after the server has changed its role. `clock` is that of the lease."""
+        """Starts the thread. `hooks` follow role changes; `clock` is the lease's."""
 
         async def begin() -> tuple[ServerDriver, _Status]:
             driver = create()

@@ -19,12 +19,12 @@ from coord.system.logqueue import LINE_MAX
 from coord.system.threads import NoThread, start_thread
 
 RELAY_VARIABLE: Final = "COORD_RELAY_LOG"
-"""With this in a program's environment, the agent asks for the relay. Older guardians ignore it."""
+"""The variable by which the agent asks for the relay. Older guardians ignore it."""
 _LABEL: Final = re.compile(
     rb"(?<![\w\x80-\xff])([A-Z\x80-\xff]+)[ )]?:  |\[(Note|System|Warning|ERROR)\] "
 )
 _LEVEL_WITHIN: Final = 400
-"""Bytes from the start of a line."""
+"""How many leading bytes are searched."""
 _POSTGRES_NAMES: Final = (
     # Each in English, and then as PostgreSQL translates it for lc_messages.
     (logging.INFO, "DEBUG DEPURAÇÃO ОТЛАДКА НАЛАГОДЖЕННЯ გამართვა 디버그 调试 除錯"),
@@ -47,11 +47,11 @@ _POSTGRES_LEVELS: Final = {
 """Any other label, such as DETAIL or STATEMENT, continues the message before it."""
 _MYSQL_LEVELS: Final = {b"Warning": logging.WARNING, b"ERROR": logging.ERROR}
 _PRIMARY_AWAY: Final = re.compile(rb"(?i)error (re)?connecting to|packet from server.*: Lost conn")
-"""A standby of MariaDB or MySQL reports these whenever the primary stops, or starts after it."""
+"""Matches what a MariaDB or MySQL standby reports whenever its primary is down."""
 
 
 def with_levels(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-    """An item without a line end is continued by the next."""
+    """Adds levels. An item without a line end continues."""
     level, is_start = logging.INFO, True
     for line in lines:
         if is_start and not line.startswith(b"\t"):
@@ -74,7 +74,7 @@ class ServerLog:
         self._ended = threading.Event()
 
     def descriptor(self) -> int:
-        """For a server's stderr. It is the journal itself if no thread can be started."""
+        """The server's stderr: the relay, or without a thread the journal itself."""
         if self._writer is None:
             ends = os.pipe()
             try:

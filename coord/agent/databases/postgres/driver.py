@@ -78,7 +78,7 @@ CHECKPOINT_S: Final = 60.0
 
 
 class PostgresDriver(ServerDriver):
-    """See `base.ServerDriver`. Must be created in a running event loop."""
+    """Drives PostgreSQL. Create it in a running event loop."""
 
     def __init__(
         self,

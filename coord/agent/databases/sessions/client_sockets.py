@@ -24,7 +24,7 @@ TCP_INFO: Final = struct.Struct("=52xI72xQ8xI4xI44xQQ")
 """Of `struct tcp_info`: last_data_recv, bytes_received, notsent_bytes, data_segs_in, bytes_sent
 and bytes_retrans."""
 TCP_RETRIES: Final = struct.Struct("=2xBB40xI4xII")
-"""Of the same: retransmits, probes, last_data_sent, last_data_recv and last_ack_recv."""
+"""TCP_INFO's retransmits, probes, last_data_sent, last_data_recv and last_ack_recv."""
 KEEPALIVE_OPTIONS: Final = (4, 5, 6)
 """TCP_KEEPIDLE, TCP_KEEPINTVL and TCP_KEEPCNT. Python on macOS lacks the first name."""
 

@@ -20,7 +20,7 @@ Sockets = Callable[[], Mapping[int, ClientSocket]]
 
 
 async def watch_clients(sockets: Sockets) -> None:
-    """`sockets` raises OSError or ValueError while the server is down or may not be accessed."""
+    """Runs `close_lost` regularly, and ignores a server that is down or inaccessible."""
     while True:
         await asyncio.sleep(scaled(CYCLE_S))
         with suppress(OSError, ValueError):
@@ -28,8 +28,8 @@ async def watch_clients(sockets: Sockets) -> None:
 
 
 def close_lost(sockets: Sockets) -> None:
-    """The kernel's probes end a quiet connection. It sends none while data waits for the client, so
-    this applies the same limit then."""
+    """Shortens keepalive, and applies the same limit while data waits for the client, when the
+    kernel sends no probes."""
     system = Keepalive.of_system()
     for socket in sockets().values():
         with suppress(OSError):

@@ -422,8 +422,8 @@ class StandbyMonitor(Monitor):
             await self._maintain_slots(own)
 
     async def _release_for_successor(self, own: ServerState) -> None:
-        """A server follows a new primary only once it has replayed its WAL. Under `strict`, that
-        primary commits nothing until a standby does."""
+        """Releases replay for a new `strict` primary without a standby. A server follows it only
+        once it has replayed its own WAL."""
         settings, now = self._server.settings, self._context.clock.node_ms()
         is_strict = settings.synchronous_mode == SynchronousMode.STRICT
         if not is_strict or settings.nosync or self._is_nearby:

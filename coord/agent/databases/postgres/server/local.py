@@ -39,7 +39,7 @@ log = logging.getLogger("coord.agent")
 
 PID_FILE: Final = "postmaster.pid"
 DEFAULT_SOCKETS: Final = "/var/run/postgresql,/tmp"
-"""Distributions build the server with the first, and its source has the second."""
+"""The default socket directories: that of distributions, and that of the source."""
 PASSWORD_FILE: Final = "coord.password"
 DIRECTORIES: Final = (
     *("pg_wal", "global", "base", "base/[0-9]*", "pg_tblspc/*"),
