@@ -220,7 +220,7 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
 
 
 def _for_node(target: Target, probes: str, verify: str, note: str = "") -> DriverSettings:
-    """Probes suffice with a virtual IP, because its next host resets a connection that sends."""
+    """Settings for Node.js. Probes suffice, because a virtual IP's next host resets connections."""
     host, port, user, ca = map(json.dumps, (*target.single, target.user, target.ca))
     tls = f", ssl: {{ca: fs.readFileSync({ca}), {verify}}}" * bool(target.ca)
     text = f"{{host: {host}, port: {port}, user: {user}, database: {user}, {probes}{tls}}}"
