@@ -60,7 +60,7 @@ class Postgres(Database):
 
 class MariaDb(Database):
     kind, driver, port = "mariadb", "pymysql", 3306
-    is_standby = "SELECT @@read_only"
+    is_standby = "SELECT CONCAT(@@read_only) NOT IN ('0', 'OFF')"
     series = "seq_1_to_{}"
     imports = ("CREATE TABLE archive (PRIMARY KEY (seq)) AS {}",)
 

@@ -45,6 +45,8 @@ CREATE DATABASE {GROUP} OWNER {GROUP};
 MARIADB_SQL = f"""CREATE DATABASE IF NOT EXISTS {GROUP};
 GRANT ALL ON {GROUP}.* TO {GROUP} IDENTIFIED BY '{patroni.PASSWORD}';
 """
+MARIADB_LOG = ("--log-bin=single-bin", "--sync-binlog=1", "--binlog-format=ROW")
+"""A replicated server must write each commit to this log too."""
 KERNEL_SETTINGS = ("keepalive_time=10", "keepalive_intvl=2", "keepalive_probes=5", "retries2=6")
 """For the application's network namespace: what PyMySQL's note advises with a single address."""
 PATRONI_SETTINGS = {
@@ -166,6 +168,7 @@ def install_mariadb(hosts: Sequence[Host], folder: Path) -> Database:
         "mariadb",
         *("mariadbd", *options, f"--socket={HOME}/socket", "--init-file=/etc/first.sql"),
         *("--character-set-server=utf8mb4", f"--ssl-cert={CERT}", f"--ssl-key={KEY}"),
+        *MARIADB_LOG,
         user=USER,
     )
     return database
