@@ -1,21 +1,22 @@
 """Runs SQL, backups and restores on a service's primary. database.sh is the host's side."""
 
+import codecs
 import io
 import os
 import re
 import tomllib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from importlib.resources import files
 from pathlib import Path
-from tempfile import NamedTemporaryFile
+from tempfile import NamedTemporaryFile, TemporaryFile
 from typing import IO
 from zipfile import ZipFile
 
 from coord import sqldump
 from coord.deployment.edits import refuse_existing
 from coord.deployment.model import Unit
-from coord.deployment.mysql_script import client_options
+from coord.deployment.mysql_script import prepare
 from coord.deployment.service_texts import NewService
 from coord.deployment.ssh import Connection, HostError
 from coord.errors import ConfigError
@@ -76,15 +77,30 @@ class Database:
         start = script.read(4000)
         if start.startswith(b"PGDMP"):
             raise ConfigError("this dump is not SQL: load it with `coordctl service restore`")
+        if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+            raise ConfigError("this script is in UTF-16, which no client reads: save it as UTF-8")
         if self.kind != "postgres" and re.search(rb"(?m)^SET @@SESSION.SQL_LOG_BIN= ?0", start):
             raise ConfigError(
                 "this dump would not reach the standbys: take it with --set-gtid-purged=OFF"
             )
         form = "tables" if as_tables else "rows"
-        options = [] if self.kind == "postgres" else client_options(script)
+        if self.kind == "postgres":
+            return self._run_session(script, results, form)
+        self._run("session", io.BytesIO(b"SELECT @@sql_mode"), sql_mode := io.BytesIO(), "rows")
+        with ExitStack() as stack:
+            try:
+                prepared = stack.enter_context(TemporaryFile())
+                options = prepare(script, prepared, self.kind, sql_mode.getvalue())
+            except OSError as error:
+                raise ConfigError(
+                    f"cannot copy the script: {error.strerror}; set TMPDIR to a folder with room"
+                ) from None
+            return self._run_session(prepared, results, form, *options)
+
+    def _run_session(self, script: IO[bytes], results: IO[bytes], *arguments: str) -> str:
         with _if_stopped("Any statements that were committed stay in effect."):
             try:
-                return self._run("session", script, results, form, *options)
+                return self._run("session", script, results, *arguments)
             except OSError as error:
                 notes = "".join(f"\n  {note}" for note in getattr(error, "__notes__", ()))
                 raise HostError(f"cannot write the results: {error.strerror}{notes}") from None

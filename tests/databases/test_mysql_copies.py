@@ -1,45 +1,18 @@
 """Clones and backups of MariaDB and MySQL are exact, or name what they cannot keep."""
 
-import io
 import itertools
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
-from types import SimpleNamespace
 
 import pytest
 
-from coord.deployment.database import Database
 from coord.deployment.ssh import HostError
 from tests.support.databases import awkward_mysql
 from tests.support.databases.awkward_mysql import content
+from tests.support.databases.service_commands import service_database
 from tools.harness.databases import SQL_ERRORS, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["mariadb"])]
-
-
-def service_database(host, name):
-    """Runs the host's side of `coordctl service` here, without ssh and a change of user."""
-
-    def stream(what, command, source, target, folder):
-        words = command[command.index("bash") :]
-        words = [word.replace("/opt/coord/bin/python", sys.executable) for word in words]
-        source.seek(0)
-        done = subprocess.run(words, input=source.read(), capture_output=True, cwd=host.home)
-        if done.returncode:
-            raise HostError(done.stderr.decode(errors="replace")[-2000:])
-        target.write(done.stdout)
-        return ""
-
-    agent = SimpleNamespace(
-        database=host.cluster.database,
-        files=[SimpleNamespace(content=(host.home / "agent.toml").read_bytes())],
-        user="",
-        data=str(host.data),
-        address=host.address,
-    )
-    return Database(SimpleNamespace(stream=stream), agent, name)
 
 
 def restore(host, name, file):
@@ -323,23 +296,3 @@ def test_typed_values_in_json(make_cluster, tmp_path):
     with pytest.raises(HostError, match=r"cannot copy `j`\.`j`: .* BIT"):
         service_database(primary, "j").save(tmp_path / "refused")
     wait_for(lambda: "`j`.`j`" in cluster.warning("cannot_be_copied"))
-
-
-@pytest.mark.matrix
-def test_a_script_may_have_the_syntax_of_the_plain_client(make_cluster):
-    cluster = make_cluster(lease="20s")
-    cluster.bootstrap(cluster.a)
-    for script, expected in {
-        b"SELECT 1 AS one\\G": b"one: 1\n",
-        b"SELECT 1 AS one\\G\r\n": b"one: 1\n",
-        b"/* A header. */\n-- More.\n\nDELIMITER //\nSELECT 2//\n": b"2\n",
-        b"/* A header. */\r\nDELIMITER //\r\nSELECT 2//\r\nDELIMITER ;\r\nSELECT 3;": b"2\n3\n",
-        b"------\nuse mysql\nSELECT DATABASE();": b"mysql\n",
-        b"SELECT HEX('\0')": b"00\n",
-        b"SELECT HEX('\r\n')": b"0D0A\n",
-        b"SELECT HEX('\r\n') AS\r\nstatus\r\n; -- C:\\Git": b"0D0A\n",
-        b"CREATE PROCEDURE p() SELECT /* kept */ 1; SHOW CREATE PROCEDURE p": b"kept",
-    }.items():
-        database, results = service_database(cluster.a, "shop"), io.BytesIO()
-        database.run_script(io.BytesIO(script), results, as_tables=False)
-        assert expected in results.getvalue()

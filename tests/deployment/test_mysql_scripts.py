@@ -7,26 +7,68 @@ from importlib.resources import files
 
 import pytest
 
-from coord.deployment.mysql_script import client_options
+from coord.deployment.mysql_script import prepare
+
+PLAIN = "--skip-binary-mode --comments"
+
+
+def prepared(script, kind="mariadb", sql_mode=b""):
+    output = io.BytesIO()
+    options = prepare(io.BytesIO(script.encode()), output, kind, sql_mode)
+    return output.read().decode(), " ".join(options)
 
 
 @pytest.mark.parametrize(
-    ("script", "options"),
+    ("script", "expected", "options"),
     [
-        ("CREATE TABLE t (\nstatus int\n);", "--comments"),
-        ("-- C:\\Git\n# C:\\Git\nSELECT /* \\G\n\\G */ `\\G`, \"\\G\", '\\'\\G';", "--comments"),
-        ("SELECT 'a;\nuse it\n--so */\ndelimiter x\n', 1\n--1;", "--comments"),
-        ("DELIMITER //\nCREATE PROCEDURE p() BEGIN DO 1;\nstatus :\nLOOP//", "--comments"),
-        ("-- It's\nSELECT '\\\\', 'a\nb'\\G", "--skip-binary-mode --comments --column-names"),
-        ("DELIMITER $$\nDO 1$$ -- So.\nuse mysql", "--skip-binary-mode --comments"),
-        ("/*!50000 DO 1 */;\nDELIMITER //", "--comments"),
-        ("/* A\nheader. */\n-- More.\nDELIMITER //", ""),
-        ("DO 1;\n-----\nuse mysql", "--skip-binary-mode"),
+        ("DO 1;\r\n \r\n  DELIMITER $$\t\r\nDO 2$$", "DO 1;\n\nDELIMITER $$\nDO 2$$\n", PLAIN),
+        ("\ufeffuse it\r\n/* A\nb. */ -- C.\n---\nDO 1", "use it\n\n\n\nDO 1\n", PLAIN),
+        ("DO 1; DELIMITER //\nDO 2; # So.\n//", "DO 1;\nDELIMITER //\nDO 2; # So.\n//\n", PLAIN),
+        ("\\d //\nDO 2; # So.\n// # Not.", "\\d //\nDO 2; # So.\n//\n", PLAIN),
+        ("\\! echo it's\n \nDO 1\\G \n", "\\! echo it's\n\nDO 1\\G\n", f"{PLAIN} --column-names"),
+        ("DO 'a\r\nb'\r\n;", "DO 'a\r\r\nb'\n;\n", PLAIN),
+        ("DO '\0\r\n'\r\n;", "DO '\0\r\n'\n;\n", "--comments"),
+        ("source other.sql\n", "source other.sql\n", "--skip-binary-mode"),
     ],
 )
-def test_only_the_syntax_of_the_client_changes_its_options(script, options):
-    text = f"{script}\n".replace("\n", "\r\n").encode()
-    assert client_options(io.BytesIO(text)) == options.split()
+def test_only_the_gaps_between_statements_are_removed(script, expected, options):
+    assert prepared(script) == (expected, options)
+
+
+@pytest.mark.parametrize(
+    ("kind", "script"),
+    [
+        ("mariadb", "CREATE TABLE t (\nstatus int,\n  source int -- It's.\n);"),
+        ("mariadb", "SELECT /* \\G;\n \\G */ `\\G;`, \"\\G; #\", '\\'; # \\G', 1\n--1;"),
+        ("mariadb", "SELECT 'a;\n use it\n--so */\n delimiter x\n';"),
+        ("mariadb", "DELIMITER //\nCREATE PROCEDURE p() BEGIN DO 1;\n status :\nLOOP//"),
+        ("mariadb", "SET sql_mode = 'NO_BACKSLASH_ESCAPES';\nDO '\\', ';\n use it';"),
+        ("mariadb", "SET @m = 'NO_BACKSLASH_ESCAPES', sql_mode = @m;\nDO '\\', ';\n # Text';"),
+        ("mysql", "CREATE PROCEDURE p() LANGUAGE JAVASCRIPT AS $js$ let i = 1;\n --i; $js$;"),
+    ],
+)
+def test_no_statement_is_changed(kind, script):
+    assert prepared(script, kind) == (f"{script}\n", PLAIN)
+
+
+def test_the_mode_of_the_server_decides_where_a_string_ends():
+    script = "DO '\\';\n \nDELIMITER //\n"
+    assert prepared(script)[0] == script
+    assert prepared(script, sql_mode=b"NO_BACKSLASH_ESCAPES")[0] == script.replace("\n \n", "\n\n")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("read_only", ["0", "OFF", "1", "ON", "NO_LOCK_NO_ADMIN"])
+def test_only_a_writable_server_counts_as_the_primary(tmp_path, read_only):
+    (client := tmp_path / "mariadb").write_text(f"""#!/bin/sh
+        case "$*" in *'@@read_only') echo {read_only} ;; *) echo 0 ;; esac""")
+    client.chmod(0o755)
+    (tmp_path / "password").write_text("secret\n")
+    command = ["bash", files("coord.deployment") / "database.sh", "probe", "mariadb", tmp_path]
+    command += ["0", tmp_path, "coord", "password", "shop"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+    assert ("not the primary" in done.stderr) == bool(done.returncode)
+    assert bool(done.returncode) == (read_only not in ("0", "OFF"))
 
 
 @pytest.mark.slow
