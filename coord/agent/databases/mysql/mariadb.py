@@ -2,7 +2,8 @@
 
 A restarted replica does not report what its relay log holds, and deletes it when replication by
 GTID starts. That may be the only copy of an acknowledged commit, so the agent first has it applied
-by file position (see relay_logs.py). Until then the server's history is unknown.
+by file position (see relay_logs.py). Until then the server's history is unknown. One thread applies
+it, because parallel appliers crash the server if they begin in the middle of a relay log.
 """
 
 import asyncio
@@ -30,6 +31,7 @@ from coord.agent.databases.mysql.server.state import (
     UNPROVEN,
     ReplicaStatus,
     ServerState,
+    is_read_only,
     with_status,
 )
 from coord.agent.databases.replication.history import History
@@ -104,7 +106,7 @@ class MariadbControl(ReplicationControl):
             applied=applied,
             history=history,
             writer=str(row["writer"]),
-            writable=row["read_only"] in (0, "OFF"),
+            writable=not is_read_only(row["read_only"]),
             replica=replica,
             ack_enabled=bool(row["acks"]),
             syncs_relay_log=row["sync_period"] == 1,
@@ -141,6 +143,7 @@ class MariadbControl(ReplicationControl):
         await self.execute("STOP SLAVE")
         applied = position(str((await self.read()).applied))
         await self.execute(
+            self._parallel_again(),
             f"SET GLOBAL gtid_slave_pos = {quoted(applied)}",
             f"CHANGE MASTER TO {self.server.source_options(endpoint)}, "
             "MASTER_USE_GTID = slave_pos, MASTER_CONNECT_RETRY = 1, MASTER_HEARTBEAT_PERIOD = 2",
@@ -180,6 +183,7 @@ class MariadbControl(ReplicationControl):
         await self._replay_relay_log()
         await self.execute(
             "STOP SLAVE",
+            self._parallel_again(),
             "CHANGE MASTER TO MASTER_USE_GTID = slave_pos",
             "START SLAVE SQL_THREAD",  # From here on the server reports Gtid_IO_Pos again.
         )
@@ -216,7 +220,17 @@ class MariadbControl(ReplicationControl):
 
     async def _seek(self, file: str, offset: int, *then: str) -> None:
         clauses = f"RELAY_LOG_FILE = {quoted(file)}, RELAY_LOG_POS = {offset}"
-        await self.execute(f"CHANGE MASTER TO MASTER_USE_GTID = no, {clauses}", *then)
+        await self.execute(
+            "SET GLOBAL slave_parallel_mode = 'none'",
+            f"CHANGE MASTER TO MASTER_USE_GTID = no, {clauses}",
+            *then,
+        )
+
+    def _parallel_again(self) -> str:
+        """Return the statement that undoes the mode of `_seek`, which an earlier agent may have
+        called. It must precede each return to replication by GTID."""
+        now, configured = "@@GLOBAL.slave_parallel_mode", quoted(self.server.parallel_mode())
+        return f"SET GLOBAL slave_parallel_mode = IF({now} = 'none', {configured}, {now})"
 
     async def avoid_lost_gtids(self, term: int, recorded: History) -> bool:
         """A new server id shows other agents where the histories fork. The old one returns at the
@@ -246,7 +260,7 @@ class MariadbControl(ReplicationControl):
             if session["User"] not in INTERNAL_USERS and "Binlog" not in session["Command"]
         }
         await self.execute(
-            f"SET sql_mode = '', lock_wait_timeout = {BLOCK_COMMITS_S}",
+            f"SET lock_wait_timeout = {BLOCK_COMMITS_S}",
             *(("BACKUP STAGE START", "BACKUP STAGE BLOCK_COMMIT") if waits else ()),
             *(
                 f"BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR {UNKNOWN_THREAD} DO 0; "
@@ -298,7 +312,7 @@ class MariadbControl(ReplicationControl):
         if not kept.contains(History(replicated.ranges)):
             return False
         statements = [
-            "SET lock_wait_timeout = 1, sql_mode = ''",
+            "SET lock_wait_timeout = 1",
             "FLUSH TABLES WITH READ LOCK",
             f"IF @@gtid_binlog_state != {quoted(row['logged'])} THEN SIGNAL SQLSTATE '45000' "
             "SET MESSAGE_TEXT = 'the standby has logged further transactions'; END IF",

@@ -127,6 +127,11 @@ class MariadbServer(Server):
             if (self.data / NAME).exists():
                 replica_files.repair(self.settings, self._reloader.applied().options)
 
+    def parallel_mode(self) -> str:
+        """The configured `slave_parallel_mode`."""
+        with self._file_errors():
+            return self._configuration.effective().get("slave-parallel-mode") or "optimistic"
+
     async def sync_source(self) -> None:
         with self._file_errors():
             await asyncio.to_thread(replica_files.sync, self.data, self._reloader.applied().options)

@@ -147,6 +147,11 @@ class ServerState:
     """A counter of acknowledged commits."""
 
 
+def is_read_only(value: object) -> bool:
+    """For @@read_only, which is 0 or 1, and from MariaDB 12 on OFF, ON, NO_LOCK or the like."""
+    return value not in (0, "OFF")
+
+
 def with_status(rows: list[dict[str, Any]], **fields: Any) -> ServerState:
     """`rows`: the Rpl_semi_sync variables of SHOW GLOBAL STATUS."""
     status = {
