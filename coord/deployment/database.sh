@@ -43,8 +43,15 @@ else
   login=(--no-defaults "--socket=$data/server.sock" "--user=$role" --max-allowed-packet=1G)
   login+=(--default-character-set=utf8mb4)
   [[ $kind == mysql ]] || login+=(--skip-ssl)
+  # Only a person's session keeps the defaults of the application's. The last --init-command counts.
+  own='SET SESSION TRANSACTION READ WRITE; SET sql_mode = 0, autocommit = 1, completion_type = 0'
+  own+=', sql_select_limit = ~0, sql_big_selects = 1, sql_quote_show_create = 1'
+  own+=', lock_wait_timeout = 86400, wait_timeout = 28800 /*!80000 , max_execution_time = 0 */'
+  own+=' /*M! , max_statement_time = 0, default_regex_flags = 0 */'
   client=("$kind" "${login[@]}" --batch --skip-column-names --binary-mode --skip-reconnect)
-  mark=("--init-command=SET @coordctl = GET_LOCK('$tag', 5)")
+  client+=("--init-command=$own")
+  lock="@coordctl = GET_LOCK('$tag', 5)"
+  mark=("--init-command=$own, $lock")
   dump=(dump_mysql)
   # These servers do not tell who holds a lock.
   blocked=(-e "SELECT 1 FROM information_schema.processlist
@@ -97,6 +104,7 @@ probe() {
 session() {
   export LC_CTYPE=C.UTF-8 PGCLIENTENCODING=UTF8
   export PSQL_HISTORY=/dev/null MYSQL_HISTFILE=/dev/null # It would keep passwords.
+  [[ $kind == postgres ]] || mark=("--init-command=SET $lock")
   if [[ $1 == prompt ]]; then
     trap : INT
     trap - TERM

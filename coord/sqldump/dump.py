@@ -138,10 +138,7 @@ class Snapshot:
                 self._readers.append((session, locked))
         session, found = self._connect(), [one for one in found if not one.needs_lock]
         prepared = self._clone and session.query("XA RECOVER")
-        session.query(
-            "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
-            "START TRANSACTION WITH CONSISTENT SNAPSHOT",
-        )
+        session.query("START TRANSACTION WITH CONSISTENT SNAPSHOT")
         if self._clone:
             if prepared := prepared or session.query("XA RECOVER"):
                 raise DumpError(

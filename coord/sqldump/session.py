@@ -8,21 +8,18 @@ from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
 
 import pymysql
-from pymysql.constants import CLIENT
 from pymysql.cursors import SSCursor
+
+from coord.sqldump.login import log_in
 
 LOCK_WAIT_S: Final = 5
 YEAR_S: Final = 365 * 24 * 3600
 SETTINGS: Final = (
-    "SET character_set_results = binary, sql_mode = '', time_zone = '+00:00', sql_log_bin = 0, "
-    f"sql_quote_show_create = 1, sql_select_limit = {2**64 - 1}, sql_big_selects = 1, "
+    "SET character_set_results = binary, time_zone = '+00:00', sql_log_bin = 0, "
     f"wait_timeout = {YEAR_S}, net_write_timeout = 3600, lock_wait_timeout = {LOCK_WAIT_S} "
-    "/*M! , max_statement_time = 0, idle_transaction_timeout = 0, "
-    "idle_readonly_transaction_timeout = 0, system_versioning_asof = DEFAULT */ "
-    "/*!80000 , max_execution_time = 0, show_gipk_in_create_table_and_information_schema = 1, "
+    "/*!80000 , show_gipk_in_create_table_and_information_schema = 1, "
     "sql_require_primary_key = 0 */"
 )
-"""MySQL skips the comments with M!, and MariaDB those with !80000."""
 QUOTED: Final = r"`(?:[^`]|``)+`"
 STRING: Final = r"'(?:[^'\\]|\\.|'')*+'"
 
@@ -88,11 +85,7 @@ class Session:
     def __init__(self, login: dict[str, Any], mark: str) -> None:
         self._mark = mark
         login = {"password": os.environb.get(b"MYSQL_PWD", b""), **login}
-        connection: Any = pymysql.connect(
-            **login, autocommit=True, use_unicode=False, read_timeout=3600
-        )
-        if login.get("ssl") and not connection.server_capabilities & CLIENT.SSL:
-            raise DumpError("the server offers no TLS")  # Older versions of PyMySQL continue.
+        connection = log_in(**login, use_unicode=False, read_timeout=3600)
         connection.decoders = {}
         self._connection = connection
         self.mariadb: bool = "MariaDB" in connection.server_version

@@ -185,7 +185,8 @@ class Host:
         """Whether the server is open for writes. False if it is down."""
         postgres = self.cluster.database == "postgres"
         try:
-            return not self.value(f"SELECT {'pg_is_in_recovery()' if postgres else '@@read_only'}")
+            query = f"SELECT {'pg_is_in_recovery()' if postgres else '@@read_only'}"
+            return self.value(query) in (0, "OFF")
         except SQL_ERRORS:
             return False
 

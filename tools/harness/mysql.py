@@ -123,7 +123,8 @@ class MysqlPaymentClient:
                         number += 1
                         with connection.cursor() as cursor:
                             cursor.execute("SELECT @@read_only")
-                            if cursor.fetchone() != (0,):  # read_only does not stop superusers.
+                            # read_only does not stop superusers.
+                            if cursor.fetchone() not in ((0,), ("OFF",)):
                                 break
                             cursor.execute(f"INSERT INTO shop.payments VALUES ({number})")
                         self.acknowledged.add(number)

@@ -31,9 +31,7 @@ class Control:
             found = list(enumerate(self.log, 4))[int(page[1]) - 4 :][: int(page[2])]
             if any(entry is TORN for _, entry in found):
                 raise Unavailable("Wrong offset or I/O error", errno=1220)
-            return [
-                {"Pos": at, "Event_type": k.encode(), "Info": t.encode()} for at, (k, t) in found
-            ]
+            return [{"Pos": at, "Event_type": k, "Info": t} for at, (k, t) in found]
         event = dict.fromkeys(("definer", "charset", "connection_collation"), "x")
         return [
             event | {"db": "shop", "name": name, "status": status, "last_ms": None}

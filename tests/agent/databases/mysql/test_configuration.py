@@ -7,6 +7,7 @@ import shutil
 import socket
 import ssl
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -14,7 +15,8 @@ import pytest
 from coord.agent.config.load import load
 from coord.agent.databases.mysql.checks.preflight import preflight
 from coord.agent.databases.mysql.config.configuration import Configuration
-from coord.agent.databases.mysql.config.options import parse
+from coord.agent.databases.mysql.config.options import canonical, parse
+from coord.agent.databases.mysql.mysql import MysqlControl
 from coord.agent.databases.mysql.server.connections import Connections, tls_failed
 from coord.errors import ConfigError, Unavailable
 from tests.support.agent.mysql import mysql
@@ -113,3 +115,25 @@ def test_routers_are_hosts_or_networks(tmp_path):
             mariadb(tmp_path, routers=[wrong])
     with pytest.raises(ConfigError, match="remove one of the two"):
         mariadb(tmp_path, routers=["::1"], options=["proxy_protocol_networks=*"])
+
+
+@pytest.mark.parametrize("name", ["replica-net-timeout", "slave-net-timeout"])
+@pytest.mark.parametrize("place", ["options", "file_options"])
+def test_a_configured_timeout_of_replication_wins(tmp_path, name, place):
+    def timeouts(**given):
+        settings = mysql(tmp_path, **given)
+        options = Configuration(settings, "a").effective()
+        options |= MysqlControl(SimpleNamespace(settings=settings), None).durability()
+        return [value for key, value in options.items() if canonical(key).endswith("net-timeout")]
+
+    assert timeouts() == ["10"]
+    assert timeouts(**{place: (f"{name}=45",)}) == ["45"]
+
+
+@needs_mariadb
+@pytest.mark.slow
+@pytest.mark.parametrize("value", ["ON", "OFF"])
+async def test_the_check_refuses_a_default_that_stops_replication(tmp_path, value):
+    findings = await preflight(mariadb(tmp_path, options=[f"transaction_read_only={value}"]))
+    refusals = [one for one in findings if one.fatal and "transaction-read-only" in one.message]
+    assert len(refusals) == (value == "ON")

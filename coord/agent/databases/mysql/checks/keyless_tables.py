@@ -8,10 +8,11 @@ import logging
 from collections.abc import Iterable
 from typing import Final
 
-from coord.agent.databases.mysql.config.options import Options, is_on, quoted
+from coord.agent.databases.mysql.config.options import Options, quoted
 from coord.agent.databases.mysql.config.settings import Mysql
 from coord.agent.databases.mysql.server.connections import Row
 from coord.agent.databases.mysql.server.local import Server
+from coord.agent.databases.mysql.server.state import is_read_only
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.errors import Unavailable
 
@@ -58,7 +59,7 @@ class KeylessTables:
     def check(self, running: Options) -> tuple[StatusWarning, ...]:
         """Starts a search if one is due, and does not wait for it. `running` has the server's
         variables. All members have the same tables, so only the primary reports them."""
-        if is_on(running["read-only"]) or running.get("binlog-format") == "STATEMENT":
+        if is_read_only(running["read-only"]) or running.get("binlog-format") == "STATEMENT":
             self._found = []
         elif self._search is None or self._search.done():
             self._search = asyncio.create_task(self._search_and_pause())

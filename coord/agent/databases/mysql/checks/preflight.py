@@ -110,6 +110,11 @@ def _options(settings: ServerSettings, configuration: Configuration) -> Iterator
             yield Finding(f"the agent cannot manage a server with the option {name}: remove it")
         elif FILTERS.match(name):
             yield Finding(f"{name} filters replication, so a failover would lose data: remove it")
+        elif name == "transaction-read-only" and is_on(value):
+            yield Finding(
+                f"{name} stops the server's own replication: remove it, and let the sessions that "
+                f"need it run SET SESSION TRANSACTION READ ONLY"
+            )
         elif name == "datadir":
             if Path(value).resolve() != settings.data.resolve():
                 yield warning(f"datadir={value} is ignored: data is {settings.data}")

@@ -8,8 +8,9 @@ from typing import Final
 from coord.agent.databases.mysql.config.configuration import Configuration
 from coord.agent.databases.mysql.config.options import TOOL_TIMEOUT_S, quoted
 from coord.agent.databases.mysql.config.settings import Mysql, ServerSettings
-from coord.agent.databases.mysql.events.scheduler import STATUSES, events_query
+from coord.agent.databases.mysql.events.scheduler import SCHEDULER, STATUSES, events_query
 from coord.agent.databases.mysql.server.connections import Connections, Row
+from coord.agent.databases.mysql.server.state import is_read_only
 from coord.agent.drivers.findings import Finding, warning
 
 MAX_NAMES: Final = 10
@@ -18,7 +19,6 @@ WRITE: Final = re.compile(
     r"|(?:CREATE|DROP)(?!\s+TEMPORARY))\b",
     re.IGNORECASE | re.MULTILINE,
 )
-STATE: Final = "SELECT @@read_only IN (0, 'OFF') AS writable, @@event_scheduler AS scheduler"
 MEMORY_TABLES: Final = (
     "SELECT table_schema AS db, table_name AS name FROM information_schema.tables "
     "WHERE engine = 'MEMORY' AND table_type = 'BASE TABLE'"
@@ -58,13 +58,13 @@ async def check_server(settings: ServerSettings, configuration: Configuration) -
     mysql = isinstance(settings, Mysql)
     (state,), events, tables, prepared, administrators = await Connections(settings).poll(
         f"{settings.host}:{settings.port}",
-        *(STATE, events_query(settings), MEMORY_TABLES, "XA RECOVER"),
+        *(SCHEDULER, events_query(settings), MEMORY_TABLES, "XA RECOVER"),
         "DO 0" if mysql else ADMINISTRATORS,
         timeout_s=TOOL_TIMEOUT_S,
     )
     findings = []
     dormant = [one for one in events if one["status"] not in STATUSES]
-    if dormant and state["writable"]:
+    if dormant and not is_read_only(state["read_only"]):
         findings.append(
             f"these events are disabled as on a replica, and no member will run them: "
             f"{_qualified(dormant)}. Run ALTER EVENT with ENABLE or DISABLE, and their DEFINER"

@@ -5,8 +5,9 @@ from typing import Final
 
 from coord.agent.databases.mysql.config.options import quoted
 from coord.agent.databases.mysql.config.settings import Mysql, ServerSettings
+from coord.sqldump.login import OWN_SETTINGS
 
-SESSION: Final = ("SET sql_log_bin = 0", "SET NAMES utf8mb4", "SET sql_mode = ''")
+SESSION: Final = ("SET sql_log_bin = 0", "SET NAMES utf8mb4", *OWN_SETTINGS)
 UNLIMITED: Final = 999_999
 """A limit of connections that is never reached. With 0, the server's own would apply."""
 NO_PASSWORD: Final = (
@@ -51,7 +52,9 @@ def account_statements(settings: ServerSettings) -> list[str]:
         statements.append(f"DROP USER IF EXISTS {quoted(_replication_user(settings))}@'%'")
     else:
         statements += _create(settings, user, password)
-        statements.append(f"GRANT REPLICATION SLAVE ON *.* TO {quoted(user)}@'%'")
+        # It exempts the account from the application's init-connect.
+        admin = "CONNECTION_ADMIN" if isinstance(settings, Mysql) else "CONNECTION ADMIN"
+        statements.append(f"GRANT REPLICATION SLAVE, {admin} ON *.* TO {quoted(user)}@'%'")
 
     # Installers leave root and anonymous accounts without a password. An anonymous account also
     # takes precedence over the agent's for local connections.

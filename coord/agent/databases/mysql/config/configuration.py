@@ -59,6 +59,8 @@ NEW_MARIADB: Final = {
 """Inherited by a copy that the agent makes, and not by an adopted one."""
 APPLIERS: Final = 16
 """Without `sync_relay_log`. They share the syncs of their commits, as the primary's sessions do."""
+SILENT_SOURCE_S: Final = 10
+"""A standby reconnects after this long without an event or a heartbeat. No client is affected."""
 PURGE_REPLICAS: Final = "slave-connections-needed-for-purge"
 """From MariaDB 11.4 on, its default keeps a standby, which has no replicas, from purging logs."""
 MYSQL_PLUGINS: Final = ("mysql_clone", "semisync_source", "semisync_replica", "auth_socket")
@@ -129,6 +131,8 @@ class Configuration:
                 options["mysqlx"] = "OFF"
         if not self._mysql:
             options["max-relay-log-size"] = "64M"  # relay_logs.py reads them after a restart.
+        if not (self._mysql and "slave-net-timeout" in self.given):  # MySQL's former name.
+            options[f"{'replica' if self._mysql else 'slave'}-net-timeout"] = str(SILENT_SOURCE_S)
         # The other name of MariaDB's option, and the former one of MySQL's.
         if not self._settings.sync_relay_log and "slave-parallel-workers" not in self.given:
             name = "replica-parallel-workers" if self._mysql else "slave-parallel-threads"

@@ -28,7 +28,7 @@ from coord.agent.databases.mysql.server.control import (
     ReplicationControl,
 )
 from coord.agent.databases.mysql.server.health import CONNECTION_LIMITS
-from coord.agent.databases.mysql.server.state import ServerState
+from coord.agent.databases.mysql.server.state import ServerState, is_read_only
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.flags import Flag
 from coord.errors import StorageError, Unavailable
@@ -157,7 +157,7 @@ class Events:
         """Call regularly."""
         if self._server.marked(Flag.EVENTS_PENDING):
             ((state,),) = await self._server.query_each(SCHEDULER)
-            if state["read_only"] not in (0, "OFF"):
+            if is_read_only(state["read_only"]):
                 return
             if state["scheduler"] != "DISABLED":
                 await self._start()
@@ -180,7 +180,7 @@ class Events:
         (state,), events = await self._server.query_each(
             SCHEDULER, self._query, endpoint=endpoint, timeout_s=READ_TIMEOUT_S
         )
-        if state["read_only"] not in (0, "OFF") or state["scheduler"] == "DISABLED":
+        if is_read_only(state["read_only"]) or state["scheduler"] == "DISABLED":
             return
         running = state["scheduler"] == "ON"
         self._complete_at[term] = now if running or not endpoint else complete_at
@@ -229,7 +229,7 @@ class Events:
         try:
             charset = None if statement.isascii() else charset_by_name(event["charset"])
             await self._control.execute(
-                "SET sql_log_bin = 0, lock_wait_timeout = 1, sql_mode = ''",
+                "SET sql_log_bin = 0, lock_wait_timeout = 1",
                 f"USE {identifier(event['db'])}",
                 f"SET character_set_client = {quoted(event['charset'])}, "
                 f"collation_connection = {quoted(event['connection_collation'])}",

@@ -12,7 +12,7 @@ from typing import Final, NoReturn
 
 from coord.agent.databases.mysql.server.control import ReplicationControl
 from coord.agent.databases.mysql.server.local import Row, Server
-from coord.agent.databases.mysql.server.state import LOCK_WAIT
+from coord.agent.databases.mysql.server.state import LOCK_WAIT, is_read_only
 from coord.agent.databases.replication.history import History
 from coord.errors import Unavailable
 
@@ -64,7 +64,7 @@ async def _is_read_only(server: Server) -> bool:
     the commits that are grouped with it succeed."""
     with suppress(Unavailable):
         (row,) = await server.query("SELECT @@read_only AS read_only")
-        return row["read_only"] not in (0, "OFF")
+        return is_read_only(row["read_only"])
     return False
 
 

@@ -118,7 +118,7 @@ async def read(server: Server, start: Position, limit: int) -> list[tuple[int, E
                 raise
             bad = count
         count = (good + bad) // 2
-    page = [(int(row["Pos"]), _entry(_text(row["Event_type"]), _text(row["Info"]))) for row in rows]
+    page = [(int(row["Pos"]), _entry(row["Event_type"], row["Info"] or "")) for row in rows]
     return page if good == limit else [*page, (start.offset, UNREADABLE)]
 
 
@@ -128,10 +128,3 @@ def _entry(kind: str, text: str) -> Entry:
         statement = FLAGS.sub("", text[use.end() :] if use else text)
         return Entry("Query", statement, unquoted(use[1]) if use else "")
     return Entry(kind, text)
-
-
-def _text(value: bytes | None) -> str:
-    try:
-        return (value or b"").decode()
-    except UnicodeDecodeError:
-        return (value or b"").decode("latin-1")

@@ -5,10 +5,12 @@ import ssl
 import struct
 import threading
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 from typing import Any, Final
 
 import pymysql
-from pymysql.constants import CLIENT, COMMAND, CR, ER, SERVER_STATUS
+from pymysql.constants import COMMAND, ER, FIELD_TYPE
+from pymysql.converters import conversions
 from pymysql.cursors import DictCursor
 
 from coord.agent.databases.mysql.config.settings import ServerSettings
@@ -16,6 +18,7 @@ from coord.agent.databases.passwords import Passwords
 from coord.agent.databases.sessions.client_sessions import AGENT_NAME
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
+from coord.sqldump.login import log_in
 from coord.system.thread_pool import background
 from coord.system.timeouts import scaled
 
@@ -29,8 +32,28 @@ AS_REPLICA: Final = (
 )
 DUMP_NON_BLOCK: Final = 1
 MAX_DUMP_OFFSET: Final = 2**32 - 1
+TEXT_TYPES: Final = (
+    *(FIELD_TYPE.STRING, FIELD_TYPE.VAR_STRING, FIELD_TYPE.VARCHAR, FIELD_TYPE.TINY_BLOB),
+    *(FIELD_TYPE.BLOB, FIELD_TYPE.MEDIUM_BLOB, FIELD_TYPE.LONG_BLOB),
+)
 
 Row = dict[str, Any]
+
+
+def _text(value: bytes) -> str:
+    """The servers return some texts unconverted or truncated: other sessions' statements, and the
+    errors of replication in the server's language."""
+    try:
+        return value.decode()
+    except UnicodeDecodeError:
+        return value.decode("latin-1")
+
+
+CONVERSIONS: Final[dict[Any, Any]] = {
+    **conversions,
+    **dict.fromkeys((*TEXT_TYPES, FIELD_TYPE.JSON), _text),
+    FIELD_TYPE.NEWDECIMAL: lambda value: Decimal(value.decode()),
+}
 
 
 def error_number(error: Unavailable) -> int:
@@ -106,7 +129,8 @@ class Connections:
                 try:
                     return use(idle)
                 except pymysql.OperationalError as error:  # The server may have restarted.
-                    if isinstance(error.__context__, TimeoutError):
+                    # One with a number is the kernel's, which may have ended it long ago.
+                    if isinstance(cause := error.__context__, TimeoutError) and not cause.errno:
                         raise
             return use(self._connect(endpoint, timeout_s))
 
@@ -169,23 +193,18 @@ class Connections:
         else:
             host, port = split_address(endpoint)
             where = {"host": host, "port": port, "ssl": self._tls, "ssl_disabled": not self._tls}
-        connection: Any = pymysql.connect(
+        connection = log_in(
             **where,
             user=self._settings.role,
             password=password.encode(),  # PyMySQL would encode it as Latin-1.
             connect_timeout=scaled(CONNECT_TIMEOUT_S),
             read_timeout=timeout_s and scaled(timeout_s),
-            autocommit=True,
             program_name=AGENT_NAME,
             cursorclass=DictCursor,
+            use_unicode=False,
+            conv=CONVERSIONS,
         )
         self.passwords.accepted(endpoint, password)
-        if where.get("ssl") and not connection.server_capabilities & CLIENT.SSL:
-            connection.close()  # Older versions of PyMySQL continue without TLS.
-            raise pymysql.OperationalError(CR.CR_SSL_CONNECTION_ERROR, "the server offers no TLS")
-        if connection.server_status & SERVER_STATUS.SERVER_STATUS_NO_BACKSLASH_ESCAPES:
-            # `quoted` relies on backslash escapes.
-            connection.query("SET sql_mode = REPLACE(@@sql_mode, 'NO_BACKSLASH_ESCAPES', '')")
         return connection
 
 

@@ -134,8 +134,7 @@ class ReplicationControl(ABC):
     def durability(self) -> Variables:
         """The variables that every member needs, whatever its role."""
         settings = self.server.settings
-        defaults: dict[str, int | str] = {"sync_binlog": 1, f"{self.replica_word}_net_timeout": 10}
-        defaults |= self.required
+        defaults: dict[str, int | str] = {"sync_binlog": 1, **self.required}
         fixed: Variables = {}
         if settings.synchronous_mode != SynchronousMode.OFF:
             defaults["innodb_flush_log_at_trx_commit"] = 1

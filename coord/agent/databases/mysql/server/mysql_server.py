@@ -4,22 +4,24 @@ import asyncio
 import logging
 import shutil
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 from coord.agent.databases.mysql.config.configuration import write_private
 from coord.agent.databases.mysql.config.options import quoted
 from coord.agent.databases.mysql.config.settings import ServerSettings
-from coord.agent.databases.mysql.server.connections import error_number
+from coord.agent.databases.mysql.server.connections import error_number, rejected
 from coord.agent.databases.mysql.server.local import Server
 from coord.agent.databases.mysql.server.provisioning import Provisioner, Staging
 from coord.agent.databases.storage.flags import Flag
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
+from coord.sqldump.login import LOST_S
 
 log = logging.getLogger("coord.agent")
 
 CLONE_ATTEMPTS: Final = 20
 RETRY_S: Final = 1.0
+WATCH_S: Final = 2.0
 DONOR_ERRORS: Final = frozenset({1158, 1159, 1160, 1161, 3862})
 """The donor or the connection to it failed. A `strict` primary whose commits wait for a standby
 restarts once, so that its first standby can be cloned."""
@@ -53,17 +55,42 @@ class MysqlProvisioner(Provisioner):
         recipient = staging.scratch / "recipient"
         await self._initialize(staging, recipient)
         async with self._temporary_server(staging, recipient, "--skip-log-bin") as socket:
-            for attempts_left in reversed(range(CLONE_ATTEMPTS)):
-                try:
-                    await self._clone_instance(staging, socket, source)
-                    break
-                except Unavailable as error:
-                    if not attempts_left or error_number(error) not in DONOR_ERRORS:
-                        raise
-                    log.warning("the clone failed and is retried: %s", error.message)
-                await asyncio.sleep(RETRY_S)
+            cloning = asyncio.create_task(self._try_clones(staging, socket, source))
+            watching = asyncio.create_task(self._watch(source))
+            try:
+                await next(asyncio.as_completed((cloning, watching)))
+            finally:
+                cloning.cancel()
+                watching.cancel()
         await self._refuse_other_engines(source)  # A table may have got its first rows meanwhile.
         write_private(staging.data / Flag.BEHIND, "", self._settings)
+
+    async def _try_clones(self, staging: Staging, socket: str, source: str) -> None:
+        for attempts_left in reversed(range(CLONE_ATTEMPTS)):
+            try:
+                await self._clone_instance(staging, socket, source)
+                return
+            except Unavailable as error:
+                if not attempts_left or error_number(error) not in DONOR_ERRORS:
+                    raise
+                log.warning("the clone failed and is retried: %s", error.message)
+            await asyncio.sleep(RETRY_S)
+
+    async def _watch(self, source: str) -> NoReturn:
+        """Raise once the source cannot be reached. The plugin would try to resume for minutes. A
+        slow source only delays the login."""
+        now = asyncio.get_running_loop().time
+        reached = now()
+        while True:
+            try:
+                await self._query(source, timeout_s=None)
+                reached = now()
+            except Unavailable as error:
+                if rejected(error):
+                    reached = now()
+                elif now() - reached >= LOST_S:
+                    raise Unavailable(f"the source is lost: {error.message}") from None
+            await asyncio.sleep(WATCH_S)
 
     async def _refuse_other_engines(self, source: str) -> None:
         for row in await self._query(source, NOT_CLONED):

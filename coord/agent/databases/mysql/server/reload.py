@@ -20,6 +20,7 @@ from coord.agent.databases.mysql.config.configuration import (
 from coord.agent.databases.mysql.config.options import PLUGINS, Options, parse, sql_value
 from coord.agent.databases.mysql.config.settings import Mysql, ServerSettings
 from coord.agent.databases.mysql.server.connections import Connections, error_number, rejected
+from coord.agent.databases.mysql.server.state import is_read_only
 from coord.errors import Unavailable
 
 log = logging.getLogger("coord.agent")
@@ -160,8 +161,9 @@ class Reloader:
         if name == "server-id" or not re.fullmatch(r"[\w.-]+", name):
             return "it is read only at startup"
         if name == SCHEDULER and (value or "").upper() != "DISABLED":
-            query = "SELECT @@read_only AND @@event_scheduler != 'DISABLED' AS standby"
-            if (await self._connections.query(self.socket(), query))[0]["standby"]:
+            query = "SELECT @@read_only AS read_only, @@event_scheduler AS scheduler"
+            (row,) = await self._connections.query(self.socket(), query)
+            if is_read_only(row["read_only"]) and row["scheduler"] != "DISABLED":
                 return ""  # It takes effect at a promotion.
         assignment = f"SET GLOBAL {name.replace('-', '_')} ="
         error = await self._try(f"{assignment} {'DEFAULT' if value is None else sql_value(value)}")

@@ -113,6 +113,7 @@ class TemporaryServer:
                 password=self._settings.password.encode(),
                 ssl_disabled=True,
                 autocommit=True,
+                init_command="SET autocommit = 1",  # MySQL reports it as on even if it is off.
                 use_unicode=False,
                 client_flag=CLIENT.MULTI_STATEMENTS,
             )
