@@ -34,7 +34,7 @@ def test_a_login_outlasts_a_silent_server_but_not_its_host(monkeypatch):
 
 @pytest.mark.databases(matrix=["mariadb", "mysql"])
 def test_a_clone_ends_when_its_source_is_lost(make_cluster):
-    cluster = make_cluster(lease="120s")
+    cluster = make_cluster(lease="20s")
     a, b, _ = cluster.hosts
     cluster.bootstrap(a)
     server = int((a.data / "server.pid").read_text())

@@ -17,8 +17,8 @@ FORMS = {
     "padded": lambda text: text.replace(b"\n", b" \n"),
     "indented": lambda text: b"  " + text.replace(b"\n", b"\r\n\t"),
 }
-PROCEDURE = b"CREATE OR REPLACE PROCEDURE p()\nBEGIN\n  -- It's; kept\n  SELECT 2; /* ; */\nEND"
-ROUTINE = PROCEDURE.replace(b"CREATE OR REPLACE", b"DROP PROCEDURE IF EXISTS p$$\nCREATE")
+PROCEDURE = b"CREATE PROCEDURE p()\nBEGIN\n  -- It's; kept\n  SELECT 2; /* ; */\nEND"
+ROUTINE = b"DROP PROCEDURE IF EXISTS p$$\n" + PROCEDURE
 BLOCK = b"DELIMITER $$\n" + ROUTINE + b"\n$$\n\nDELIMITER ;\nCALL p();\n"
 MYSQL_SCRIPTS = [
     b"SELECT 1;\n\n" + BLOCK,
@@ -32,10 +32,12 @@ MYSQL_SCRIPTS = [
     b"INSERT INTO t VALUES (1), (2);\n-- How many?\nSELECT ROW_COUNT();\n",
     b"SELECT 'it\\'s;', \"#;\", 1 AS `a\\`, 1--1;\n\n" + BLOCK,
     b"SET sql_mode = 'NO_BACKSLASH_ESCAPES';\nSELECT 'C:\\';\n\n" + BLOCK,
-    b"-- Gr\xf6\xdfe\nSELECT 1 -- Gr\xf6\xdfe\n;\n" + BLOCK.replace(b"kept", b"Gr\xf6\xdfe"),
+    b"-- Gr\xf6\xdfe\nSELECT 1 -- Gr\xf6\xdfe\n;\n",
     b"DELIMITER $$\n" + ROUTINE + b"; -- Done.\n$$ -- So.\n/* None. */$$\nCALL p()$$\n",
     b"SELECT 1;\n\nexit\nSELECT 2;\n",
 ]
+MARIADB_SCRIPTS = [*MYSQL_SCRIPTS, BLOCK.replace(b"kept", b"Gr\xf6\xdfe")]
+"""MySQL's client keeps comments by default, and its server refuses that one."""
 POSTGRES_SCRIPTS = [
     b"-- It's\n\n/* A /* nested */ one. */\nSELECT 1;\n\n\\set n 2\nSELECT :n \\g\nSELECT 3",
     b"\\connect postgres\nCREATE OR REPLACE FUNCTION f() RETURNS text LANGUAGE sql AS $$\n"
@@ -43,6 +45,7 @@ POSTGRES_SCRIPTS = [
     b"CREATE TEMP TABLE c (s text);\nCOPY c FROM stdin;\na\n\n\xc3\xa4\n\\.\nTABLE c;\n",
     b"\\if false\nSELECT 1;\n\\else\nSELECT 2 AS n \\gset\n\\endif\n\\echo :n\n\\q\nSELECT 3;",
 ]
+SCRIPTS = {"mariadb": MARIADB_SCRIPTS, "mysql": MYSQL_SCRIPTS, "postgres": POSTGRES_SCRIPTS}
 
 
 def service_sql(host, script):
@@ -83,7 +86,7 @@ class TestScripts:
         [one if one == "Windows" else pytest.param(one, marks=pytest.mark.matrix) for one in FORMS],
     )
     def test_the_results_are_those_of_the_own_client(self, server, form):
-        scripts = POSTGRES_SCRIPTS if server.cluster.database == "postgres" else MYSQL_SCRIPTS
+        scripts = SCRIPTS[server.cluster.database]
         expected = {one: own_client(server, one) for one in map(FORMS[form], scripts)}
         expected = {script: output for script, output in expected.items() if output is not None}
         # MySQL's refuses most of its commands in a script.
