@@ -13,6 +13,7 @@ SECTIONS = {
         "service": "Add, remove and maintain the programs and databases of a cluster's directory.",
         "deploy": "Install, change or upgrade the hosts of a cluster's directory, through ssh.",
         "replace-host": "Install a new machine in place of a lost host.",
+        "remove-host": "Take a running or lost host out of the cluster.",
         "restore-cluster": "Restore a deployed cluster that has lost the majority of its nodes.",
         "recover": "Rebuild a cluster's lost directory from its hosts.",
         "uninstall": "Stop all services and nodes, and remove coord from the hosts.",
@@ -63,7 +64,7 @@ MODULES = {
     "restore-cluster": "restore_cluster",
     "resume": "pause",
     "undrain": "drain",
-    **dict.fromkeys(("replace-host", "recover", "uninstall"), "hosts"),
+    **dict.fromkeys(("replace-host", "remove-host", "recover", "uninstall"), "hosts"),
     **dict.fromkeys(("help", "version"), "about"),
 }
 """Every other command is in the module of its own name."""

@@ -4,7 +4,9 @@ A machine sees only its own old data. If that calls for more than the shared sou
 is refused until the operator has made it a shared source.
 """
 
+import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from shlex import quote
@@ -14,7 +16,7 @@ from coord.config import Config
 from coord.config.document import ratio_text
 from coord.config.durations import format_duration
 from coord.core.fsm.old_authority import OldAuthority, judge
-from coord.core.fsm.restore import epoch_at, restore_state
+from coord.core.fsm.restore import epoch_at, epochs_in_ids, restore_state
 from coord.core.leases import expiry_wait_ms
 from coord.core.state import State
 from coord.errors import ConfigError
@@ -35,10 +37,11 @@ def build_initial_state(
     epoch: int | None,
     given: Sequence[State],
     found: Mapping[Path, State],
+    directories: Sequence[Path] = (),
     *,
     all_nodes: bool,
 ) -> State:
-    """`given` is the old data that every machine has, and `found` that in this one's directories.
+    """`given` is the old data that every machine has, and `found` that in this one's `directories`.
     With `all_nodes` there is no other machine. Raises ConfigError."""
 
     def judge_with(*local: State) -> OldAuthority:
@@ -46,7 +49,17 @@ def build_initial_state(
 
     local = {path: _as_evidence(state, config) for path, state in found.items()}
     shared = judge_with()
-    epoch = epoch or _default_epoch(judge_with(*local.values()).epoch)
+    earlier = _epochs_of_earlier_ids(config, directories)
+    highest = max(judge_with(*local.values()).epoch, *earlier.values(), 0)
+    epoch = epoch or _default_epoch(max([highest, *epochs_in_ids(config.cluster.id)]))
+    if epoch < (named := max(epochs_in_ids(config.cluster.id), default=0)):
+        earlier[f"the id '{config.cluster.id}'"] = named
+    for source, former in earlier.items():
+        if former >= epoch and former > shared.epoch:
+            raise ConfigError(
+                f"{source} shows an earlier restore with the epoch {former}. Terms must grow: use "
+                f"--epoch {max(earlier.values()) + 1} or higher"
+            )
     for directory, state in local.items():
         needed = judge_with(state)
         if needed.epoch >= epoch and needed.epoch > shared.epoch:
@@ -69,6 +82,17 @@ def build_initial_state(
         )
     except ValueError as error:
         raise ConfigError(f"cannot restore this backup: {error}") from None
+
+
+def _epochs_of_earlier_ids(config: Config, directories: Sequence[Path]) -> dict[str, int]:
+    """By source. An id names its epoch also where the data are damaged or were moved aside, and
+    where the new id was made from it."""
+    own = config.cluster.id
+    ids = {f"the id '{own}'": re.sub(r"-r\d{7}$", "", own)}
+    for path in (path for one in directories for path in one.glob("**/identity")):
+        with suppress(OSError):
+            ids[str(path)] = path.read_text(errors="replace").replace(f'"{own}"', "")
+    return {source: max(found) for source, text in ids.items() if (found := epochs_in_ids(text))}
 
 
 def _default_epoch(highest: int) -> int:

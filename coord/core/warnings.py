@@ -103,6 +103,7 @@ class GroupCode:
     NO_ADDRESS = Code("The group has routers, but a member has no address.")
     NO_STANDBY = Code("No standby could take over.")
     MEMBER_LOST = Code("A database's member has died or was stopped, and was not removed.")
+    MEMBER_ID_SHARED = Code("A second process has asked for a live member's id for over a lease.")
     STANDBY_BEHIND = Code("A standby's replay lag is over 5 s, so a failover to it would be slow.")
     SINGLE_ZONE = Code("All eligible members are in one zone.")
     PASSED_OVER = Code("A member lost its slot before it served, so others are preferred.")

@@ -39,6 +39,7 @@ from coord.net.addresses import split_host_port
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.threads import DiskHangs, Worker, stop_threads
+from coord.server.member.shared_ids import SharedIds
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.grpcio_limits import warn_about_missing_limits
@@ -103,6 +104,7 @@ class _Parts:
     transport: PeerLinks | None = None
     config_monitor: ConfigMonitor | None = None
     acks: AckLatency | None = None
+    shared_ids: SharedIds | None = None
 
     def send(self, peer: NodeName, envelope: peer_pb2.Envelope, *, flush: bool = False) -> bool:
         """Stands in for the peer transport, because it and the coordinator each need the other."""
@@ -159,7 +161,7 @@ async def start_node(
         with _late_bind_errors():
             await _connect_peers(parts, coordinator, on_removed)
             server, http = await _open_ports(parts, coordinator)
-        parts.acks = server.acks
+        parts.acks, parts.shared_ids = server.acks, server.members.shared_ids
         watching = asyncio.get_running_loop().create_task(credentials.watch())
         stack.callback(watching.cancel)
         if file is not None:
@@ -395,7 +397,13 @@ def _build_report(parts: _Parts, started_ms: NodeMs) -> peer_pb2.NodeReport:
     if parts.transport is not None:
         round_trips_ms = [link.round_trip_ms for link in parts.transport.connected.values()]
         report.round_trip_ms = max(round_trips_ms, default=0.0)
-    for part in (parts.acks, parts.config_monitor, parts.credentials, parts.transport):
+    for part in (
+        parts.acks,
+        parts.shared_ids,
+        parts.config_monitor,
+        parts.credentials,
+        parts.transport,
+    ):
         if part is not None:
             part.add_to_report(report)
     return report

@@ -14,6 +14,8 @@ ROUTER_FILE: Final = "router.env"
 READ_ROUTER_FILE: Final = "read-router.env"
 ROUTER_KEYS: Final = {"router": ROUTER_FILE, "read_router": READ_ROUTER_FILE}
 """The keys of a service in deploy.toml that put these files to use."""
+ROUTER_ENDPOINTS: Final = re.compile(r"(?m)(?<=^COORD_ENDPOINTS=)[^\s\"']+")
+"""Their list in a router's file."""
 LAST_PRIMARY_FILE: Final = ".last-primary"
 """In the folder of a database whose data have outlasted its removal."""
 HOSTS: Final = "hosts"
@@ -85,5 +87,5 @@ class ServicePaths:
         return f"{self.name}.read" if file == READ_ROUTER_FILE else self.name
 
     def identity(self, host: str) -> str:
-        """The name of its certificate and access rule for a host."""
+        """The name of its certificate and access rule for a host's first machine."""
         return f"{self.name}@{host}"

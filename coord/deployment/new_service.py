@@ -11,7 +11,7 @@ from typing import Final
 
 from coord.config import Config, certs
 from coord.config import load as load_config
-from coord.deployment import inventory
+from coord.deployment import identities, inventory
 from coord.deployment import service_texts as texts
 from coord.deployment.database_tls import DatabaseTls
 from coord.deployment.directory import load, node_hosts
@@ -62,6 +62,8 @@ def add_service(
         edits.append(directory / CLUSTER_FILE, texts.cluster_sections(service, hosts))
         sections = [*(host.section for host in new_hosts), texts.deploy_section(service, hosts)]
         edits.append(directory / DEPLOY_FILE, "".join(sections))
+        reused = (one for one in identities.reused(directory) if one.service == service.name)
+        identities.replace_identities(edits, directory, reused)
         if returns := bool(kept_secrets(directory, service.name, service.database, {})):
             restore_settings(edits, directory, service.name, service.database)
         copied = (returns or lacks_files) and restore_files(edits, directory, service.name)

@@ -9,17 +9,21 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any
 
+from cryptography import x509
+
 from coord.config import Config
 from coord.config.document import RELOADED_KEYS, machine_settings, node_settings
 from coord.config.load import parse
 from coord.deployment import host_checks
-from coord.deployment.layout import DATABASES, ServicePaths
+from coord.deployment.layout import DATABASES, ROUTER_ENDPOINTS, ServicePaths
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.package import Package
 from coord.deployment.path_summary import summarize
 from coord.deployment.survey import (
     CA_FILE,
     CLUSTER_FILE,
+    MEMBER_CERT,
+    ROUTER_SETTINGS,
     VENV_PACKAGE,
     MemberName,
     Survey,
@@ -259,10 +263,15 @@ def _plan_authorities(step: Step, survey: Survey) -> None:
 
 
 def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
+    old, path = survey.get("text", file.path), Path(file.path)
+    if path.match(ROUTER_SETTINGS) and _only_drops_endpoints(old, file.content.decode()):
+        return Action.NONE  # It learns from the nodes which of them are left.
     if file.needs == "restart":
         return Action.RESTART
     if unit.kind == "router":
         return Action.NONE  # It has no reload, and notices new certificates by itself.
+    if path.match(MEMBER_CERT) and _subject(old.encode()) not in ("", _subject(file.content)):
+        return Action.RESTART  # A session belongs to the identity that has opened it.
     if file.path != main_file(unit):
         return Action.RELOAD
     if unit.kind == "agent":
@@ -273,6 +282,25 @@ def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
         return Action.RELOAD if unit.sdk else Action.RECONFIGURE
     changed = _changed_node_keys(unit, survey)
     return Action.RELOAD if changed is not None and changed <= RELOADED_KEYS else Action.RESTART
+
+
+def _only_drops_endpoints(old: str, new: str) -> bool:
+    """Whether that is all that differs between two versions of a router's file."""
+    before, after = (ROUTER_ENDPOINTS.search(text) for text in (old, new))
+    if not (before and after and set(after[0].split(",")) < set(before[0].split(","))):
+        return False
+    return ROUTER_ENDPOINTS.sub("", old).strip() == ROUTER_ENDPOINTS.sub("", new).strip()
+
+
+def _subject(certificate: bytes) -> str:
+    """The identity in one that coord has issued to a client. Empty for any other."""
+    try:
+        names = x509.load_pem_x509_certificate(certificate).extensions.get_extension_for_class(
+            x509.SubjectAlternativeName
+        )
+    except (ValueError, x509.ExtensionNotFound):
+        return ""
+    return " ".join(names.value.get_values_for_type(x509.UniformResourceIdentifier))
 
 
 def parse_cluster(text: str) -> Config | None:

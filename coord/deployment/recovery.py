@@ -18,7 +18,7 @@ from coord.deployment.model import Deployment, Host
 from coord.deployment.package import deploy_files
 from coord.deployment.service_texts import IGNORED_SECRETS
 from coord.deployment.ssh import Connection, HostError
-from coord.deployment.survey import ask
+from coord.deployment.survey import Survey, ask
 
 
 def describe_origin(deployment: Deployment, host: Host) -> str:
@@ -34,6 +34,14 @@ def describe_origin(deployment: Deployment, host: Host) -> str:
     }
     text = (directory / DEPLOY_FILE).read_text("utf-8-sig")
     return json.dumps({"host": host.name, "inventory": text, "sources": sources})
+
+
+def recorded_name(survey: Survey) -> str:
+    """The name under which the host was last deployed. Empty if it has no such record."""
+    try:
+        return str(json.loads(survey.get("host", "origin"))["host"])
+    except (ValueError, KeyError, TypeError):
+        return ""
 
 
 def recover_directory(

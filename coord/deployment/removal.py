@@ -3,12 +3,16 @@
 import os
 import re
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import tomlkit
 from tomlkit.items import AoT
 
+from coord.config import load as load_config
 from coord.config.load import read_text
+from coord.deployment import identities
 from coord.deployment.directory import load
 from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.layout import (
@@ -26,7 +30,7 @@ from coord.errors import ConfigError
 
 REMOVED = "removed"
 UNDEPLOYED = "undeployed"
-"""An empty file in a removed service's folder, until the removal is deployed."""
+"""An empty file in a removed service's or host's folder, until the removal is deployed."""
 SCRAM_SECRET = re.compile(r"""SCRAM-SHA-256\$[^"']+""")
 
 
@@ -95,20 +99,43 @@ def restore_files(edits: Edits, directory: Path, name: str) -> bool:
     return copied
 
 
+def new_removal(edits: Edits, directory: Path, name: str) -> Path:
+    """Creates the folder for what is about to be removed, with copies of the two main files."""
+    kept = directory / REMOVED / f"{name}-{_number(last_removal(directory, name)) + 1}"
+    edits.folder(kept, 0o700)
+    edits.create(kept / ".gitignore", "*\n")
+    edits.create(kept / UNDEPLOYED, "")
+    for file in (DEPLOY_FILE, CLUSTER_FILE):
+        edits.create(kept / file, (directory / file).read_text("utf-8"))
+    return kept
+
+
 def remove_service(directory: Path, name: str) -> Path:
     """Returns the folder that keeps its files, whose passwords its data still need."""
     paths = ServicePaths(name)
-    kept = directory / REMOVED / f"{name}-{_number(last_removal(directory, name)) + 1}"
+    rules = identities.admitted(load_config(directory / CLUSTER_FILE))
+    numbered = [str(one) for one in rules if one.service == name and one.number]
+
+    def is_named(table: Any) -> bool:
+        return bool(table["name"] == name)
+
+    def is_rule(table: Any) -> bool:
+        return table["name"].startswith(f"{name}@") and name in table.get("groups", ())
+
     with all_or_nothing() as edits:
-        edits.folder(kept, 0o700)
-        edits.create(kept / ".gitignore", "*\n")
-        edits.create(kept / UNDEPLOYED, "")
-        for file, keys in ((DEPLOY_FILE, ["service"]), (CLUSTER_FILE, ["group", "access"])):
-            edits.create(kept / file, (directory / file).read_text("utf-8"))
-            for key in keys:
-                edits.replace(directory / file, _without_tables(directory / file, key, name))
+        kept = new_removal(edits, directory, name)
+        for file, key, is_own in (
+            (DEPLOY_FILE, "service", is_named),
+            (CLUSTER_FILE, "group", is_named),
+            (CLUSTER_FILE, "access", is_rule),
+        ):
+            edits.replace(directory / file, without_tables(directory / file, key, is_own))
         hosts = [path.name for path in directory.glob(f"{paths.source}/hosts/*")]
-        for identity in (*map(paths.identity, hosts), *map(paths.server_identity, hosts)):
+        for identity in (
+            *map(paths.identity, hosts),
+            *numbered,
+            *map(paths.server_identity, hosts),
+        ):
             for end in ("crt", "key"):
                 edits.move(directory / CERTS / f"{identity}.{end}", kept / CERTS)
         edits.move(directory / paths.source, kept / "services")
@@ -116,12 +143,12 @@ def remove_service(directory: Path, name: str) -> Path:
     return kept
 
 
-def _without_tables(path: Path, key: str, service: str) -> str:
-    """A comment belongs to the table below it. tomlkit would delete it with the one above."""
+def without_tables(path: Path, key: str, is_removed: Callable[[Any], bool]) -> str:
+    """The file's text without some of its [[key]] sections. A comment belongs to the section below
+    it, whereas tomlkit would delete it with the one above."""
     text = read_text(path)
     for table in tomlkit.parse(text).get(key, ()):
-        is_rule = table["name"].startswith(f"{service}@") and service in table.get("groups", ())
-        if is_rule if key == "access" else table["name"] == service:
+        if is_removed(table):
             section = tomlkit.dumps({key: AoT([table], parsed=True)})
             body = re.sub(r"(?m)^(\s|#.*$)*\Z", "", section.lstrip().partition("\n")[2])
             header = rf"(?m)^(\r?\n)?([ \t]*#.*\n)*[ \t]*\[\[\W*{key}\W*\]\].*\n"

@@ -26,6 +26,7 @@ from coord.config.access import Role, covers
 from coord.config.load import read_text
 from coord.deployment import keys
 from coord.deployment.agent_file import AgentFile
+from coord.deployment.identities import identity_of
 from coord.deployment.inventory import Service
 from coord.deployment.layout import (
     AGENT_FILE,
@@ -227,7 +228,8 @@ class ServiceFolder:
         return files
 
     def _credentials(self, host: str) -> dict[str, File]:
-        identity, security = self._paths.identity(host), self._config.security
+        identity = str(identity_of(self._config, self._service.name, host))
+        security = self._config.security
         if security.ca is None:
             raise ConfigError(f"{self._folder} names certificates, but the cluster has no TLS")
         if not any(

@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
+from pathlib import PurePath
 from typing import Any
 
 from coord.agent.process.state_lock import LOCK_FILE
@@ -13,6 +14,8 @@ from coord.deployment.ssh import Connection
 
 CLUSTER_FILE = "/etc/coord/cluster.toml"
 CA_FILE = "/ca.crt"
+MEMBER_CERT = "/etc/coord-*/member.crt"
+ROUTER_SETTINGS = "/etc/coord/routers/*.env"
 VENV_PACKAGE = "python3-venv"
 AGENT = "/opt/coord/bin/coord-agent"
 
@@ -96,6 +99,10 @@ def take_survey(connection: Connection, host: Host, names: Iterable[str] = ()) -
         questions += [("exists", data_marker(unit)), ("exists", state_marker(unit))]
         questions += [("file", file.path) for file in unit.files]
         questions += [("text", file.path) for file in unit.files if file.path.endswith(CA_FILE)]
+        compared = (MEMBER_CERT, ROUTER_SETTINGS)
+        questions += [
+            ("text", f.path) for f in unit.files if any(map(PurePath(f.path).match, compared))
+        ]
         questions += [("package", name) for name in unit.packages]
         questions += [("program", name) for name in unit.programs]
     survey = ask(connection, dict.fromkeys(question for question in questions if question[1]))

@@ -221,3 +221,15 @@ def test_the_default_epoch_is_above_an_earlier_restore_whatever_the_clock_says(r
     assert restore("--move-aside", "--epoch", "8000000").exit_code == 0
     again = restore("--move-aside", "-o", "json", cluster_id="shop-3")
     assert json.loads(again.stdout)["epoch"] == 8_000_001
+
+
+@pytest.mark.parametrize("source", ["new id", "moved data"])
+def test_the_epoch_is_above_one_that_only_an_id_shows(restore, source):
+    cluster_id = "shop-r8000000-2" if source == "new id" else "shop-3"
+    if source == "moved data":
+        (DATA / "replaced-1").mkdir()
+        (DATA / "replaced-1/identity").write_text('{"cluster_id": "shop-r8000000"}')
+    refused = restore("--move-aside", "--epoch", "8000000", cluster_id=cluster_id)
+    assert "--epoch 8000001" in " ".join(refused.stderr.split())
+    done = restore("--move-aside", "-o", "json", cluster_id=cluster_id)
+    assert json.loads(done.stdout)["epoch"] == 8_000_001

@@ -239,3 +239,17 @@ def test_a_new_python_gets_the_library_of_an_adopted_database(shop, facts):
     del facts["host"]["package"]
     facts["library"]["mariadb"] = "lost"
     assert plan(shop, facts).install == "digest mariadb postgres"
+
+
+@pytest.mark.parametrize(("new", "action"), [("", Action.NONE), (",x:7101", Action.RESTART)])
+def test_a_router_restarts_for_a_new_endpoint_but_not_for_one_less(shop, facts, new, action):
+    edit(shop / "services/db/hosts/n1/router.env", ",10.0.0.3:7101", new)
+    assert actions(shop, facts) == {ROUTER: action}
+
+
+def test_an_agent_restarts_for_a_new_identity_but_not_for_a_renewed_certificate(shop, facts):
+    coordctl(shop, "certs renew db@n1")
+    assert actions(shop, facts)[AGENT] == Action.RELOAD
+    edit(shop / "cluster.toml", '"db@n1"', '"db@n1@2"')
+    coordctl(shop, "certs issue db@n1@2 --client")
+    assert actions(shop, facts)[AGENT] == Action.RESTART

@@ -29,9 +29,9 @@ def shop(tmp_path):
 def test_a_state_directory_is_deleted_only_if_an_agent_has_used_it(shop):
     (unit,) = load(shop).units("gone", "agent").values()
     facts = {"text": {main_file(unit): unit.files[0].content.decode()}, "written": {unit.name: "x"}}
-    assert f"{shop}/gone" not in removal._folders(unit, Survey(facts))
+    assert f"{shop}/gone" not in removal.data_folders(unit, Survey(facts))
     facts["exists"] = {f"{shop}/gone/lock": "yes"}
-    assert f"{shop}/gone" in removal._folders(unit, Survey(facts))
+    assert f"{shop}/gone" in removal.data_folders(unit, Survey(facts))
 
 
 def test_a_second_removal_fails_while_data_are_left(shop):

@@ -244,7 +244,10 @@ def restore(
                     f"backup ({state.applied}). `coordctl backup save --data-dir` can read it."
                 )
     given = [read_backup(path)[1] for path in old_data]
-    initial = build_initial_state(config, state, epoch, given, found, all_nodes=not remaining)
+    directories = [config.data_dir(node) for node in nodes]
+    initial = build_initial_state(
+        config, state, epoch, given, found, directories, all_nodes=not remaining
+    )
     if not yes:
         confirm_restore(state)
     stored = encode_state(initial)

@@ -7,6 +7,7 @@ import click
 from coord.cli.commands.connection import show_drivers
 from coord.cli.options import DIRECTORY, CliSettings, Command
 from coord.cli.output.render import GOOD, colorize, pluralize
+from coord.errors import ConfigError
 
 hosts_option = click.option(
     "--host",
@@ -67,6 +68,7 @@ def deploy(
     """
     # Imported here, because other commands should not wait for these modules.
     from coord.cli.site import open_site
+    from coord.deployment import identities
     from coord.deployment.changes import read_wheels
     from coord.deployment.connection_strings import connection_settings, connection_strings
     from coord.deployment.database_tls import outdated_certificates
@@ -80,6 +82,12 @@ def deploy(
     site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
     hosts = select_hosts(site.load(), names)
     if folder:
+        if reused := identities.reused(site.directory):
+            raise ConfigError(
+                f"{reused[0]} is in {identities.REVOKED_FILE}, so an earlier machine has its "
+                f"certificate: add a higher @NUMBER to the name of its access rule, and issue a "
+                f"certificate with that name"
+            )
         export(hosts, build_package(), dependencies, folder)
         result = {"folder": str(folder), "hosts": [host.name for host in hosts]}
         done = f"Wrote the files of {pluralize(len(hosts), 'host')} to {folder}."

@@ -1,4 +1,4 @@
-"""`coordctl replace-host`, `recover` and `uninstall`: for a cluster that `deploy` has installed."""
+"""`coordctl replace-host`, `remove-host`, `recover` and `uninstall`: for deployed clusters."""
 
 import shlex
 from contextlib import closing
@@ -20,7 +20,8 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
     """Install a new machine in place of a lost host.
 
     Give ADDRESS if the new machine has another one. The command refuses while the old host's node
-    or members still run, and if the new machine already has the node's files.
+    or members still run, and if the new machine already has the node's files. The new machine's
+    services get new certificates and access rules, so the old machine can no longer join them.
 
     \b
     Examples:
@@ -30,6 +31,7 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
     from coord.api.v1.admin_pb2 import AddNodeRequest, AddNodeResponse
     from coord.cli.site import open_site
     from coord.config import load
+    from coord.deployment import identities
     from coord.deployment.changes import read_wheels
     from coord.deployment.edits import all_or_nothing
     from coord.deployment.layout import REPLACING_FILE
@@ -59,6 +61,13 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
                 refuse(
                     [f"{name} already has a node's files; to go on with it, run: coordctl deploy"]
                 )
+            is_blank = not any(
+                surveys[one].facts.get("file") for one in surveys if one.name == name
+            )
+            own = [one for one in identities.in_use(site.directory) if one.host == name]
+            notes = identities.replace_identities(
+                edits, site.directory, own if is_blank or not continues else ()
+            )
             record.write_text(arguments)
         if node and is_new:
             new = load(deployment.config_path).node(name)
@@ -68,7 +77,49 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
             request.request_id = SystemRandomSource().token(12).hex()
             gate.client().call(request, AddNodeResponse)
     deploy_hosts(site, wheels=dependencies)
-    settings.show_result({"host": name}, [f"Replaced {name}. Do not start the old machine again."])
+    lines = [
+        *(f"warning: {one}" for one in notes),
+        f"Replaced {name}. Do not start the old machine again.",
+    ]
+    settings.show_result({"host": name, "warnings": notes}, lines)
+
+
+@click.command("remove-host", cls=Command)
+@click.argument("name")
+@click.option("--dry-run", is_flag=True, help="Check the hosts and show the plan; change nothing.")
+@delete_data_option
+@wheels_option
+@yes_option
+def remove_host(
+    settings: CliSettings,
+    name: str,
+    dry_run: bool,
+    delete_data: bool,
+    wheels: Path | None,
+    yes: bool,
+) -> None:
+    """Take a running or lost host out of the cluster.
+
+    Switches its primaries over, stops its services, removes its members and its node, revokes its
+    access rules, and deploys the directory without it. It refuses if the other nodes would have no
+    majority, or if the host may have commits that no other has. After a failure, run it again to
+    continue.
+
+    \b
+    Examples:
+      coordctl remove-host n3 --dry-run
+      coordctl remove-host n3
+    """
+    from coord.cli.site import open_site
+    from coord.deployment.changes import read_wheels
+    from coord.deployment.rollout.host_removal import HostRemoval
+
+    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
+    with site.console.progress_only():
+        removal = HostRemoval(site, name, dependencies)
+        result = removal.run(dry_run=dry_run, delete_data=delete_data, yes=yes)
+    lines = result.pop("lines")
+    settings.show_result(result, lines)
 
 
 @click.command(cls=Command)

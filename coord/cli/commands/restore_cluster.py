@@ -109,5 +109,9 @@ def _describe(result: dict[str, Any]) -> Iterator[str]:
             for one in group["members"]
         ]
         yield from table(HEADERS, rows)
+    if behind := result["need_deploy"]:
+        yield ""
+        yield "These have not joined, and follow when `coordctl deploy` restarts them:"
+        yield from (f"  {one['unit']} on {one['host']}" for one in behind)
     yield ""
     yield "Once every database has a primary, finish with: coordctl deploy"

@@ -19,6 +19,7 @@ The backup's information about the members' data is stale too: see
 The old cluster must be stopped, or it would go on granting slots.
 """
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
@@ -56,6 +57,12 @@ def epoch_at(wall_ms: int, former: int) -> int:
     if epoch > EPOCH_MAX:
         raise ValueError(f"a restore epoch of {epoch} does not fit into a term")
     return epoch
+
+
+def epochs_in_ids(text: str) -> list[int]:
+    """The epochs in the cluster ids of a text. `restore-cluster` ends an id with -rEPOCH."""
+    epochs = map(int, re.findall(r"-r(\d{7})(?!\d)", text))
+    return [epoch for epoch in epochs if epoch <= EPOCH_MAX]
 
 
 def restore_state(

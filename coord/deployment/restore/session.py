@@ -14,14 +14,16 @@ from coord.config import Config, load
 from coord.config.durations import format_duration
 from coord.core.fsm.old_authority import OldAuthority, judge
 from coord.core.fsm.restore import epoch_at
-from coord.deployment import layout, package
+from coord.deployment import identities, layout, package
 from coord.deployment.changes import HostChanges
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.edits import Edits, all_or_nothing
+from coord.deployment.host_removal import deployed_identities, replace_endpoints, revoke
 from coord.deployment.model import Host
 from coord.deployment.new_host import parse_host
 from coord.deployment.plan import is_turned_off, parse_cluster, plan_host
 from coord.deployment.ports import OPEN
 from coord.deployment.replacement import move_host
+from coord.deployment.restore.epochs import HOST_TRACES, directory_traces, highest_epoch
 from coord.deployment.restore.findings import Findings
 from coord.deployment.restore.members import describe_members
 from coord.deployment.restore.record import (
@@ -100,6 +102,7 @@ class Restore:
                 return {"dry_run": True, **plan}
             if findings:
                 confirm()
+                plan["notes"] += self._revoke_lost(edits, findings)
         try:
             with self._console.warn_if_stopped(STOPPED):
                 if findings:
@@ -269,6 +272,35 @@ class Restore:
 
     # ---- after it ----
 
+    def _revoke_lost(self, edits: Edits, findings: Findings) -> list[str]:
+        """Members follow a restore, so those of a lost machine would join the new cluster too.
+        Returns notes."""
+        directory = self._site.directory
+        for name in self._lost.keys() - findings.hosts:
+            revoke(edits, directory, deployed_identities(directory, name))
+            nodes = (node for config in self._installed.values() for node in config.nodes)
+            replace_endpoints(edits, directory, {one.api for one in nodes if one.name == name})
+        done = self._record.lost if self._record.stage == "chosen" else {}
+        hosts = [name for name in self._lost if name in findings.blank or name not in done]
+        own = [one for one in identities.in_use(directory) if one.host in hosts]
+        replaced = sorted({*own, *identities.reused(directory)})
+        notes = identities.replace_identities(edits, directory, replaced)
+        for note in notes:
+            self._console.show_note(note)
+        return notes
+
+    def _highest_epoch(self) -> int:
+        """Of any earlier restore that the directory or a host has a trace of."""
+        traces = list(directory_traces(self._site.directory))
+        for host in self._surveys:
+            agents = [unit for unit in host.units if unit.kind == "agent"]
+            configs = (self._config, self._installed.get(host, self._config))
+            folders = {*(str(one.storage.dir) for one in configs), *(one.state for one in agents)}
+            units = f"UNITS={' '.join(unit.name for unit in agents)}"
+            command = ("env", units, "sh", "-c", HOST_TRACES, "sh", *filter(None, folders))
+            traces.append(self._site.connect(host).call("run", *command))
+        return max(self._record.epoch, highest_epoch(traces))
+
     def _stop_and_choose(self, findings: Findings) -> None:
         for host in self._installed:
             self._console.say(f"{host.name}: stopping {_node_unit(host)}")
@@ -287,7 +319,7 @@ class Restore:
         assert chosen is not None
         authority = self._judge(chosen, findings.sources)
         try:
-            epoch = epoch_at(SystemClock().wall_ms(), max(self._record.epoch, authority.epoch))
+            epoch = epoch_at(SystemClock().wall_ms(), max(self._highest_epoch(), authority.epoch))
         except ValueError as error:
             raise ConfigError(f"{error}; is the clock right?") from None
         self._record = Record(cluster.id, restored_id(cluster.id, epoch), epoch, "chosen")
@@ -315,6 +347,7 @@ class Restore:
             rollout.start_services(self._unrecorded_databases(chosen))
             gate.timeout_s += self._judge(chosen, old).quiet_ms / 1000
             rollout.await_old_leases()
+            behind = rollout.mark_those_behind()
             assert gate.status is not None
             groups = [one for one in gate.status.groups if one.condition == "no_primary"]
         newest = max((chosen, *old), key=lambda one: one.rank).state
@@ -324,7 +357,12 @@ class Restore:
             waiting.append({"group": group.name, "warnings": [*group.warnings], "members": members})
         record.stage = "done"
         record.save(site.directory)
-        return {"cluster_id": record.id, "epoch": record.epoch, "waiting": waiting}
+        return {
+            "cluster_id": record.id,
+            "epoch": record.epoch,
+            "waiting": waiting,
+            "need_deploy": behind,
+        }
 
     def _write_data(self, host: Host) -> None:
         """The host's own command refuses the data of a new cluster that has run."""

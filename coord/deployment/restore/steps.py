@@ -2,10 +2,17 @@
 
 from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import pairwise
 
 from coord.core.warnings import GroupCode
 from coord.deployment.model import Host
+from coord.deployment.plan import Action
+from coord.deployment.rollout.gate import NotHealthy
 from coord.deployment.rollout.steps import REPORT_S, Rollout, Task
+
+FOLLOW_S = 8.0
+"""How long routers and programs get to join, once the old leases have expired."""
 
 
 class RestoreRollout(Rollout):
@@ -48,6 +55,32 @@ class RestoreRollout(Rollout):
                 yield "the old cluster's leases must expire"
 
         self._gate.wait(waits, hold_s=REPORT_S)
+
+    def mark_those_behind(self) -> list[dict[str, str]]:
+        """The running routers and programs with an SDK that have not joined the new cluster. They
+        read their endpoints only at their start, so the next deployment restarts them."""
+
+        def behind() -> list[Task]:
+            return [task for task in self._tasks if task.step.running and self._is_absent(task)]
+
+        with suppress(NotHealthy):
+            self._gate.wait(
+                lambda: [f"{step.unit.name} has not joined" for _, step in behind()],
+                timeout_s=FOLLOW_S * self._gate.timeout_factor,
+            )
+        self._gate.wait()
+        for host, step in (tasks := behind()):
+            host.set_pending(step, Action.RESTART)
+        return [{"host": host.name, "unit": step.unit.name} for host, step in tasks]
+
+    def _is_absent(self, task: Task) -> bool:
+        unit = task.step.unit
+        if unit.kind != "router":
+            return unit.sdk and not self._gate.session((unit.group, unit.member))
+        words = " ".join(unit.options).replace("=", " ").split()
+        if (own := dict(pairwise(words)).get("--id")) is None:
+            return task.step.verb == "restart"
+        return all(router.id != own for router in self._gate.group(unit.group).routers)
 
     def _stopped(self, kind: str) -> list[Task]:
         return [task for task in self._needed(kind) if not task.step.running]

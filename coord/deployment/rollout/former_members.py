@@ -6,7 +6,7 @@ so a deployment removes one only while the others have all the data.
 
 import json
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from coord.api.v1 import types_pb2
 from coord.core.planning.ranking import SMALL_LAG_MS
@@ -21,11 +21,10 @@ def find_former_members(
 ) -> Iterator[MemberName]:
     """Those that can be removed now. It knows a member by its host's name, which is the id that
     `service add` gives it, and so leaves alone one that was installed by hand."""
-    origins = [text for survey in surveys.values() if (text := survey.get("host", "origin"))]
-    if not origins:
+    if not (placements := last_placements(surveys)):
         return
     surveyed = {host.name: survey for host, survey in surveys.items()}
-    for service, name in sorted(set.intersection(*map(_placements, origins))):
+    for service, name in sorted(set.intersection(*placements)):
         units = deployment.units(service, "agent")
         if any(name in (host.name, unit.member) for host, unit in units.items()):
             continue
@@ -34,13 +33,26 @@ def find_former_members(
             continue
         if surveyed[name].is_running(unit.name) if name in surveyed else state == "lost":
             continue  # It may only be cut off from the nodes, and still confirm commits.
-        remaining = [gate.member((service, one.member)) for one in units.values()]
-        if all(map(is_served, gate.group(service).slots)) and all(map(_is_current, remaining)):
+        if not why_data_needed(gate, service, [one.member for one in units.values()]):
             yield service, name
 
 
+def why_data_needed(gate: HealthGate, group: str, remaining: Iterable[str]) -> str:
+    """Why the group cannot give up the data of a member that is not among the `remaining` ones."""
+    if not all(map(is_served, gate.group(group).slots)):
+        return "no primary serves"
+    behind = (one for one in remaining if not _is_current(gate.member((group, one))))
+    return next((f"{one} is not known to keep up" for one in behind), "")
+
+
+def last_placements(surveys: dict[Host, Survey]) -> list[set[tuple[str, str]]]:
+    """For each host that has a record, the services and their hosts at its last deployment."""
+    origins = (survey.get("host", "origin") for survey in surveys.values())
+    return [_placements(origin) for origin in origins if origin]
+
+
 def _placements(origin: str) -> set[tuple[str, str]]:
-    """The services and their hosts at a host's last deployment; see `describe_origin`."""
+    """See `describe_origin`."""
     try:
         services = tomllib.loads(json.loads(origin)["inventory"])["service"]
         return {(service["name"], host) for service in services for host in service["hosts"]}

@@ -36,7 +36,9 @@ STOPPED = "The removal has begun, but is not complete. Run the same command agai
 def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> list[str]:
     """Returns the lines of its result. Each step can be repeated."""
     surveys = _survey(site, list(site.load().hosts))
-    units = [one for one in _units(surveys) if one[1].kind != "node" and _service(one[1]) == name]
+    units = [
+        one for one in placed_units(surveys) if one[1].kind != "node" and _service(one[1]) == name
+    ]
     deployed = any(survey.get("text", CLUSTER_FILE) for survey in surveys.values())
     kept, lines = removal.last_removal(site.directory, name), []
     if not units and kept:
@@ -136,13 +138,13 @@ def _remove_from_cluster(
 def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bool) -> list[str]:
     """Returns the lines of its result."""
     surveys = _survey(site, hosts)
-    units = _units(surveys)
+    units = placed_units(surveys)
     if delete_data:
         _refuse_if_uninstalled(site, surveys)
     refuse(
         [
             f"{host.name}: it runs {unit.name}, which was installed by hand; stop and disable it"
-            for host, unit in _units(surveys, foreign=True)
+            for host, unit in placed_units(surveys, foreign=True)
             if (host, unit) not in units and surveys[host].is_running(unit.name)
         ]
     )
@@ -183,7 +185,7 @@ def _survey(site: Site, hosts: list[Host]) -> dict[Host, Survey]:
     return surveys
 
 
-def _units(surveys: dict[Host, Survey], *, foreign: bool = False) -> list[Placed]:
+def placed_units(surveys: dict[Host, Survey], *, foreign: bool = False) -> list[Placed]:
     """Those of the directory and of earlier deployments. With `foreign`, also all others."""
     found = []
     for host, survey in surveys.items():
@@ -197,7 +199,7 @@ def _service(unit: Unit) -> str:
     return re.sub(r"\.read$", "", unit.instance)
 
 
-def _folders(unit: Unit, survey: Survey) -> list[str]:
+def data_folders(unit: Unit, survey: Survey) -> list[str]:
     """Its data, according to the host. A path that was never deployed may be another program's."""
     state, text = f"/var/lib/coord-{unit.kind}/{unit.instance}", survey.get("text", main_file(unit))
     if unit.kind == "node":
@@ -225,7 +227,7 @@ def _confirm(
     if not yes:
         for host, unit in units if delete_data else ():
             site.console.log(
-                f"{host.name}: delete {', '.join(_folders(unit, surveys[host])) or 'nothing'}"
+                f"{host.name}: delete {', '.join(data_folders(unit, surveys[host])) or 'nothing'}"
             )
         hosts = ", ".join(dict.fromkeys(host.name for host, _ in units))
         site.console.confirm(
@@ -241,12 +243,23 @@ def _remove_units(
     *,
     delete_data: bool,
 ) -> list[str]:
-    """A primary stops after its standbys, so that there is no failover."""
+    stop_units(site, surveys, units, gate)
+    return forget_units(site, surveys, units, gate, delete_data=delete_data)
 
-    def is_primary(host: Host, unit: Unit) -> bool:
-        return any(gate.member(name).slots for name in surveys[host].members.get(unit.name, ()))
 
-    units.sort(key=lambda one: (("router", "agent", "node").index(one[1].kind), is_primary(*one)))
+def _is_primary(survey: Survey, unit: Unit, gate: HealthGate) -> bool:
+    return any(gate.member(name).slots for name in survey.members.get(unit.name, ()))
+
+
+def stop_units(
+    site: Site, surveys: dict[Host, Survey], units: list[Placed], gate: HealthGate
+) -> None:
+    """Also disables them, and sorts `units` into that order. A primary stops after its standbys,
+    so that there is no failover."""
+    kinds = ("router", "agent", "node")
+    units.sort(
+        key=lambda one: (kinds.index(one[1].kind), _is_primary(surveys[one[0]], one[1], gate))
+    )
     for host, unit in units:
         survey = surveys[host]
         if (
@@ -255,14 +268,25 @@ def _remove_units(
         ):
             site.console.log(f"{host.name}: stopping {unit.name}")
             site.connect(host).call("stop", unit.name)
+
+
+def forget_units(
+    site: Site,
+    surveys: dict[Host, Survey],
+    units: list[Placed],
+    gate: HealthGate,
+    *,
+    delete_data: bool,
+) -> list[str]:
+    """Removes the files of stopped units. Returns the lines that say which data stay."""
     lines = []
     for host, unit in units:
-        folders = _folders(unit, surveys[host])
+        folders = data_folders(unit, surveys[host])
         # A router's state is only copies, some of them secret.
         if delete_data or unit.kind == "router":
             site.connect(host).call("delete", *folders)
         elif folders:
-            role = ", the last primary," * is_primary(host, unit)
+            role = ", the last primary," * _is_primary(surveys[host], unit, gate)
             lines.append(f"{host.name}{role} keeps {folders[0]}.")
         site.connect(host).call("forget", unit.name, *(file.path for file in unit.files))
     return lines

@@ -6,7 +6,7 @@ from typing import Any
 from coord.api.v1 import admin_pb2
 from coord.config import load
 from coord.config.diff import Action
-from coord.deployment import history, package, versions
+from coord.deployment import history, identities, package, versions
 from coord.deployment.changes import HostChanges
 from coord.deployment.database_defaults import missing_options
 from coord.deployment.edits import all_or_nothing
@@ -23,6 +23,7 @@ from coord.deployment.rollout.interfaces import Cluster
 from coord.deployment.rollout.last_primary import check_data, first_members, forget_started
 from coord.deployment.rollout.site import Site, refuse, select_hosts
 from coord.deployment.rollout.steps import Rollout
+from coord.deployment.rollout.strays import left_rules, misplaced_members
 from coord.deployment.ssh import HostError
 from coord.deployment.survey import Survey
 from coord.deployment.timing import Proposal, measure, propose
@@ -46,11 +47,20 @@ def deploy_hosts(
     config = load(path)
     refuse_during_restore(site.directory, config.cluster.id)
     with console.progress_only(), ExitStack() as stack:
+        checks = stack.enter_context(ExitStack())
+        edits = checks.enter_context(all_or_nothing())  # A refusal below undoes them.
+        reused = identities.reused(site.directory)
+        notes = identities.replace_identities(edits, site.directory, reused)
+        notes += [
+            f"{one} is revoked, so its rule and certificate get a new name"
+            for one in reused
+            if one not in identities.in_use(site.directory)
+        ]
         surveys, changes = plan_hosts(site, names, wheels or {})
         if not force:
             refuse_to_undo(site, surveys, changes)
         pins, timing = versions.choose(surveys), None
-        notes = [f'{name} gets version = "{one}" in deploy.toml' for name, one in pins.items()]
+        notes += [f'{name} gets version = "{one}" in deploy.toml' for name, one in pins.items()]
         notes += [
             f"{file} has a key or a password, and git does not ignore it; add it to .gitignore"
             for file in exposed_secrets(site.directory)
@@ -63,9 +73,7 @@ def deploy_hosts(
             units = max(len(one.host.units) for one in hosts)
             if timing := propose(path, measure(hosts, config), units):
                 notes.append(_describe_proposal(timing))
-        checks = stack.enter_context(ExitStack())
         if not dry_run and (pins or (timing and not timing.obstacle)):
-            edits = checks.enter_context(all_or_nothing())  # A refusal below undoes them.
             versions.pin(edits, site.directory, pins)
             if timing and not timing.obstacle:
                 edits.append(path, timing.section)
@@ -77,6 +85,9 @@ def deploy_hosts(
             gate.begin(name for step in steps for name in step.members)
             _refuse_partial_installation(changes, gate)
         refuse(list(check_data(deployment := site.load(), surveys, gate)))
+        notes += left_rules(deployment, load(path), surveys, gate)
+        for host in changes:
+            host.plan.notes += misplaced_members(host.plan, gate)
         plan: dict[str, Any] = {
             "hosts": [
                 {
@@ -99,6 +110,8 @@ def deploy_hosts(
             console.show_note(f"the cluster's state is unknown: {gate.why_unknown}")
             if not needed:
                 raise Unavailable("the hosts match the directory, but the cluster does not work")
+        if dry_run:
+            edits.undo()
         checks.close()
         if not dry_run:
             for group, member in former:  # First, because the new record no longer names them.
@@ -169,17 +182,21 @@ def refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostCh
         next="get that file from whoever changed it, or go back to it: coordctl deploy --force",
     )
     # Hosts of an earlier release have no record, and a section may be deleted by hand.
-    revoked = {name for host in changes for name in host.plan.revoked}
+    revoked = {(one.service, one.host) for one in _revoked(changes)}
     refuse(
         [
             f"{host.name}: {step.unit.name} runs, and would lose its access rule. Stop it, fetch "
             f"the current directory, or run: coordctl service remove {step.unit.instance}"
             for host in changes
             for step in host.plan.steps
-            if not step.unit.files and f"{step.unit.instance}@{host.name}" in revoked
+            if not step.unit.files and (step.unit.instance, host.name) in revoked
         ],
         next="to remove the rule anyway: coordctl deploy --force",
     )
+
+
+def _revoked(changes: list[HostChanges]) -> list[identities.Identity]:
+    return identities.parse_identities(name for host in changes for name in host.plan.revoked)
 
 
 def record_deployment(site: Site, surveys: dict[Host, Survey], changes: list[HostChanges]) -> None:
@@ -191,6 +208,15 @@ def record_deployment(site: Site, surveys: dict[Host, Survey], changes: list[Hos
     try:
         for line in (*unknown, *new):
             history.remember(site.directory, line)
+        # `service remove` deletes the keys on the hosts, so their names can be used again.
+        hosts = {host.name for host in deployment.hosts}
+        with all_or_nothing() as edits:
+            gone = (
+                one
+                for one in _revoked(changes)
+                if one.host not in hosts or deployment.units(one.service, "agent")
+            )
+            identities.record_revoked(edits, site.directory, gone)
     except ConfigError as error:
         site.console.show_note(f"{error.message}; the next deployment may need --force")
     for host, survey in surveys.items():

@@ -32,7 +32,7 @@ from coord.server.admin.configuration import config_warnings
 from coord.server.admin.diagnostics import add_diagnostics
 from coord.server.admin.drills import recorded_drills
 from coord.server.admin.failsafe import failsafe_to_proto
-from coord.server.admin.node_status import find_divergences, nodes_to_proto
+from coord.server.admin.node_status import SILENT_MS, find_divergences, nodes_to_proto
 from coord.server.admin.warnings import (
     Warnings,
     certificate_warnings,
@@ -41,10 +41,13 @@ from coord.server.admin.warnings import (
     group_warnings,
     router_warnings,
 )
+from coord.server.member.shared_ids import shared_id_warnings
 from coord.server.monitoring.timing import TimingMonitor
+from coord.server.node_list import recent_reports
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
+from coord.system.timeouts import scaled
 from coord.wire.api import (
     audit_to_proto,
     delays_to_proto,
@@ -228,6 +231,9 @@ class Queries:
         yield from group_warnings(
             state, group, message.members, now_ms, proposal, message.failsafe, timeline
         )
+        if not group.lock and any(report.shared_ids for report in self._coordinator.nodes()):
+            reports = recent_reports(self._coordinator, scaled(SILENT_MS))
+            yield from shared_id_warnings(state, group.name, reports.values())
 
     async def _describe(
         self,

@@ -36,6 +36,7 @@ from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow
 from coord.server.member.registry import SESSIONS_MAX, StreamRegistry
 from coord.server.member.roles import RoleEncoder
 from coord.server.member.sessions import SessionCommands
+from coord.server.member.shared_ids import SharedIds
 from coord.server.member.unary import UnaryHandler
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.rpc.admission import LARGE_BYTES, Admission
@@ -103,7 +104,8 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._reserve_ms = reserve_ms
         self._load = self._acks.load
         self._registry = StreamRegistry(coordinator)
-        self._sessions = SessionCommands(coordinator, rng)
+        self.shared_ids = SharedIds(clock)
+        self._sessions = SessionCommands(coordinator, rng, self.shared_ids)
         self._unary = UnaryHandler(
             coordinator,
             headers,

@@ -60,6 +60,7 @@ from coord.server.member.repeated_opens import (
     request_prefix,
     session_of_request,
 )
+from coord.server.member.shared_ids import SharedIds
 from coord.server.rpc.auth import current_caller
 from coord.wire.api import NUMBER_MAX, opening_from_proto
 
@@ -78,7 +79,10 @@ QUEUE_POLL_MS: Final = 20
 class SessionCommands:
     """Checks each request, submits its command and waits for the result."""
 
-    def __init__(self, coordinator: Coordinator, rng: RandomSource) -> None:
+    def __init__(
+        self, coordinator: Coordinator, rng: RandomSource, shared_ids: SharedIds | None = None
+    ) -> None:
+        self._shared_ids = shared_ids
         self._coordinator = coordinator
         self._rng = rng
         self._releases = ReleaseBatcher(self._submit)
@@ -145,7 +149,7 @@ class SessionCommands:
         try:
             outcome = await self._coordinator.submit(command, timeout_ms=timeout_ms)
         except AlreadyExists as refusal:
-            raise with_lease(refusal, self._coordinator.state, opening) from None
+            raise self._id_in_use(refusal, opening) from None
         except TooMuch as refusal:
             if opening.create and settles_request(refusal):
                 refusal.facts["group"] = opening.group
@@ -165,9 +169,14 @@ class SessionCommands:
         except AlreadyExists as refusal:
             if request.withdrawn:
                 raise SessionLost("the request for a session was withdrawn") from None
-            raise with_lease(refusal, self._coordinator.state, opening) from None
+            raise self._id_in_use(refusal, opening) from None
         found = replace(found, id=id_for_copy(self._coordinator.state, found, opening))
         return found if isinstance(found, Session) else found.id
+
+    def _id_in_use(self, refusal: AlreadyExists, opening: Opening) -> AlreadyExists:
+        if self._shared_ids is not None:
+            self._shared_ids.note_refusal(self._coordinator.state, opening)
+        return with_lease(refusal, self._coordinator.state, opening)
 
     async def claim(self, aliases: Collection[SessionId], timeout_ms: int) -> None:
         """Afterwards, each alias that has got its session is in this node's state. Raises

@@ -515,7 +515,7 @@ class Drill(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., kind: _Optional[str] = ..., duration_ms: _Optional[int] = ..., drill_id: _Optional[str] = ...) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit", "config_warnings", "settings", "certificates_expire_s", "certificate_problem", "client_certificates", "waiting_for", "abstaining", "start_index", "wall_ms", "cluster_ms", "clock_periods", "disk_grade", "sync_running_ms", "free_inodes", "snapshot_problem", "receipts_ignored", "unknown_changes", "refused", "refused_by", "stopping", "handover_terms", "busy_with_members", "overloaded")
+    __slots__ = ("node", "version", "applied_index", "digest", "raft_term", "role", "journal_bytes", "free_bytes", "sync_ms", "stalls", "worst_stall_ms", "streams", "rss_bytes", "zone", "api", "http", "uptime_ms", "feature_level", "incarnation", "round_trip_ms", "ack_ms", "checkpoints", "divergences", "unfit", "config_warnings", "settings", "certificates_expire_s", "certificate_problem", "client_certificates", "waiting_for", "abstaining", "start_index", "wall_ms", "cluster_ms", "clock_periods", "disk_grade", "sync_running_ms", "free_inodes", "snapshot_problem", "receipts_ignored", "unknown_changes", "shared_ids", "refused", "refused_by", "stopping", "handover_terms", "busy_with_members", "overloaded")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -537,6 +537,13 @@ class NodeReport(_message.Message):
         key: str
         value: bool
         def __init__(self, key: _Optional[str] = ..., value: bool = ...) -> None: ...
+    class SharedIdsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: str
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[str] = ...) -> None: ...
     class RefusedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -592,6 +599,7 @@ class NodeReport(_message.Message):
     SNAPSHOT_PROBLEM_FIELD_NUMBER: _ClassVar[int]
     RECEIPTS_IGNORED_FIELD_NUMBER: _ClassVar[int]
     UNKNOWN_CHANGES_FIELD_NUMBER: _ClassVar[int]
+    SHARED_IDS_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     REFUSED_BY_FIELD_NUMBER: _ClassVar[int]
     STOPPING_FIELD_NUMBER: _ClassVar[int]
@@ -639,13 +647,14 @@ class NodeReport(_message.Message):
     snapshot_problem: str
     receipts_ignored: int
     unknown_changes: _containers.ScalarMap[str, bool]
+    shared_ids: _containers.ScalarMap[int, str]
     refused: _containers.ScalarMap[str, str]
     refused_by: _containers.ScalarMap[str, str]
     stopping: bool
     handover_terms: _containers.RepeatedScalarFieldContainer[int]
     busy_with_members: bool
     overloaded: bool
-    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ..., config_warnings: _Optional[_Iterable[str]] = ..., settings: _Optional[_Mapping[str, str]] = ..., certificates_expire_s: _Optional[_Mapping[str, int]] = ..., certificate_problem: _Optional[str] = ..., client_certificates: _Optional[_Iterable[_Union[SeenCertificate, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., abstaining: bool = ..., start_index: _Optional[int] = ..., wall_ms: _Optional[int] = ..., cluster_ms: _Optional[int] = ..., clock_periods: _Optional[_Iterable[_Union[ClockPeriod, _Mapping]]] = ..., disk_grade: _Optional[int] = ..., sync_running_ms: _Optional[int] = ..., free_inodes: _Optional[int] = ..., snapshot_problem: _Optional[str] = ..., receipts_ignored: _Optional[int] = ..., unknown_changes: _Optional[_Mapping[str, bool]] = ..., refused: _Optional[_Mapping[str, str]] = ..., refused_by: _Optional[_Mapping[str, str]] = ..., stopping: bool = ..., handover_terms: _Optional[_Iterable[int]] = ..., busy_with_members: bool = ..., overloaded: bool = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., applied_index: _Optional[int] = ..., digest: _Optional[bytes] = ..., raft_term: _Optional[int] = ..., role: _Optional[str] = ..., journal_bytes: _Optional[int] = ..., free_bytes: _Optional[int] = ..., sync_ms: _Optional[float] = ..., stalls: _Optional[int] = ..., worst_stall_ms: _Optional[int] = ..., streams: _Optional[int] = ..., rss_bytes: _Optional[int] = ..., zone: _Optional[str] = ..., api: _Optional[str] = ..., http: _Optional[str] = ..., uptime_ms: _Optional[int] = ..., feature_level: _Optional[int] = ..., incarnation: _Optional[bytes] = ..., round_trip_ms: _Optional[float] = ..., ack_ms: _Optional[float] = ..., checkpoints: _Optional[_Iterable[_Union[Checkpoint, _Mapping]]] = ..., divergences: _Optional[_Iterable[_Union[Divergence, _Mapping]]] = ..., unfit: _Optional[_Iterable[int]] = ..., config_warnings: _Optional[_Iterable[str]] = ..., settings: _Optional[_Mapping[str, str]] = ..., certificates_expire_s: _Optional[_Mapping[str, int]] = ..., certificate_problem: _Optional[str] = ..., client_certificates: _Optional[_Iterable[_Union[SeenCertificate, _Mapping]]] = ..., waiting_for: _Optional[_Iterable[str]] = ..., abstaining: bool = ..., start_index: _Optional[int] = ..., wall_ms: _Optional[int] = ..., cluster_ms: _Optional[int] = ..., clock_periods: _Optional[_Iterable[_Union[ClockPeriod, _Mapping]]] = ..., disk_grade: _Optional[int] = ..., sync_running_ms: _Optional[int] = ..., free_inodes: _Optional[int] = ..., snapshot_problem: _Optional[str] = ..., receipts_ignored: _Optional[int] = ..., unknown_changes: _Optional[_Mapping[str, bool]] = ..., shared_ids: _Optional[_Mapping[int, str]] = ..., refused: _Optional[_Mapping[str, str]] = ..., refused_by: _Optional[_Mapping[str, str]] = ..., stopping: bool = ..., handover_terms: _Optional[_Iterable[int]] = ..., busy_with_members: bool = ..., overloaded: bool = ...) -> None: ...
 
 class SeenCertificate(_message.Message):
     __slots__ = ("name", "host", "kind", "expires_s", "connected")
