@@ -181,7 +181,29 @@ def test_faults_are_selected_by_name_pattern_and_target():
         "members": [],
         "agents": ["guardian frozen", "guardian killed"],
         "failsafe": [],
+        "databases": [],
     }
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("options", "count"), [([], 6), (["--minutes=1.5"], 0), (["--minutes=1", "--only=router *"], 3)]
+)
+def test_a_short_run_has_a_database_only_on_request(options, count):
+    assert len(json.loads(chaos("--list", "--json", *options).stdout)["databases"]) == count
+
+
+@pytest.mark.extended
+@pytest.mark.slow
+@pytest.mark.needs("postgres", "haproxy")
+def test_a_database_and_its_router_recover_from_shortages():
+    done = run_campaign("--minutes=0.005", "--only=database agent without memory,router without d*")
+    assert done.returncode == CLEAN, done.stdout + done.stderr
+    found = json.loads(done.stdout)
+    if reason := found["left_out"].get("databases"):
+        unavailable(reason)
+    assert found["faults"] == 2
+    assert found["database_payments"] > 0
 
 
 @pytest.mark.slow

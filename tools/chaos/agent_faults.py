@@ -108,7 +108,7 @@ def exhausted(
         # Children inherit the limit. The second pass finds those forked during the first.
         for _ in range(2):
             for pid in all_pids():
-                with suppress(ProcessLookupError):
+                with suppress(ProcessLookupError, PermissionError):  # A server has its own user.
                     resource.prlimit(pid, limit, usual)
 
 
