@@ -116,7 +116,10 @@ class GuardianClient:
         cause, remedy = "is of an earlier release, and does not lock", "Restart the service"
         if self._memory_locked is not None:
             cause = "may not lock all of"
-            remedy = "Use coord's systemd unit, or start the agent with `ulimit -l unlimited`"
+            remedy = (
+                "Use coord's systemd unit or `ulimit -l unlimited`. A container must permit the "
+                "locking too, such as with the capability CAP_IPC_LOCK"
+            )
         log.warning(
             "the guardian of %s %s its memory. If this host runs short of memory, it can kill the "
             "program too late, so that two primaries work at once. %s",
