@@ -6,6 +6,7 @@ from coord.deployment.layout import ServicePaths
 from coord.deployment.model import File, Unit
 from coord.deployment.package import Package
 from coord.deployment.plan import Action, HostPlan, Step, missing_programs, upgrade_action
+from coord.deployment.python_environment import drop_in, installer, path_variable
 from coord.deployment.ssh import Connection, HostError, last_lines
 from coord.deployment.survey import AGENT, ask, main_file, member_statuses
 from coord.errors import ConfigError
@@ -81,6 +82,24 @@ class HostChanges:
         self._connection.call("record", "package", self.plan.install)
         self.plan.install = ""
 
+    def install_requirements(self, step: Step) -> None:
+        """Builds the unit's Python environment, which its files then put into use."""
+        unit = step.unit
+        assert unit.environment is not None
+        if step.running and drop_in(unit.environment, unit.name) not in step.write:
+            self.set_pending(step, Action.RESTART)  # No file would tell a later run.
+        command, files = installer(unit.environment, unit.user, self._wheels)
+        status, output = self._connection.try_call("run", *command, payload=files)
+        if status:
+            remedy = "If the host has no internet access, use --wheels"
+            if self._wheels:
+                remedy = "--wheels needs every requirement, built for this host's Python"
+            raise HostError(
+                f"{self.name}: the requirements of {unit.instance} could not be installed:\n"
+                f"{last_lines(output)}\n  The service is as it was. {remedy}."
+            )
+        step.install_requirements = False
+
     def apply(self, step: Step) -> None:
         """Writes the unit's files, and reloads it unless it has to be started or restarted. If an
         agent rejects them, the previous files are put back, so that it can start after a reboot."""
@@ -100,7 +119,7 @@ class HostChanges:
             try:
                 # An interrupted run may have written files without checking them.
                 if unit.files and (paths or not step.running or step.action > Action.RELOAD):
-                    self._run(AGENT, "--config", main_file(unit), "check")
+                    self._check_agent(unit)
                 if step.verb == "reload":
                     self.reload_agent(unit)
             except HostError as error:
@@ -129,6 +148,11 @@ class HostChanges:
     def reload_agent(self, unit: Unit) -> None:
         self._run(AGENT, "--config", main_file(unit), "reload")
 
+    def _check_agent(self, unit: Unit) -> None:
+        """With the unit's PATH, on which it looks for the program."""
+        path = ["env", path_variable(unit.environment)] if unit.environment else []
+        self._run(*path, AGENT, "--config", main_file(unit), "check")
+
     def replace_tls_files(self, step: Step, *files: File) -> None:
         """Agents and routers notice the new files by themselves, but a database does not."""
         before, is_node = step.pending, step.unit.kind == "node"
@@ -153,6 +177,10 @@ class HostChanges:
         if step.unit.files:
             paths = "\n".join(file.path for file in step.unit.files)
             self._connection.call("record", f"files/{step.unit.name}", paths)
+        if step.unit.kind == "agent" and step.unit.files and not step.unit.database:
+            kept = [step.unit.environment.folder] if step.unit.environment else []
+            folder = ServicePaths(step.unit.group).environments
+            self._connection.call("remove_environments", folder, *kept)
         if step.unfinished:
             self._connection.call("record", f"unfinished/{step.unit.name}", "")
         self.set_pending(step, Action.NONE)

@@ -11,6 +11,7 @@ from coord.config.cert_checks import find_problems
 from coord.config.schema import NodeConfig, path_for_node
 from coord.deployment import inventory, keys
 from coord.deployment.database_defaults import UNIT_SETTINGS
+from coord.deployment.database_variables import add_database_files
 from coord.deployment.layout import CERTS, CLUSTER_FILE
 from coord.deployment.model import Deployment, File, Host, Unit
 from coord.deployment.service_folder import ServiceFolder
@@ -54,7 +55,7 @@ def load(directory: Path) -> Deployment:
     )
     if errors := list(dict.fromkeys((*errors, *_conflicts(hosts)))):
         raise ConfigError("\n".join(errors))
-    return Deployment(directory, hosts)
+    return add_database_files(Deployment(directory, hosts))
 
 
 def node_hosts(node: NodeConfig) -> list[str]:

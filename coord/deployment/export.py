@@ -7,6 +7,7 @@ from tempfile import mkdtemp
 
 from coord.deployment.model import Host
 from coord.deployment.package import Package, mode_of
+from coord.deployment.python_environment import installer
 from coord.deployment.survey import VENV_PACKAGE
 from coord.errors import ConfigError
 
@@ -23,7 +24,7 @@ def export(hosts: list[Host], package: Package, wheels: dict[str, bytes], folder
             for name, content in (package.files | wheels).items():
                 _write(draft / "coord" / name, content, mode_of(content))
             for host in hosts:
-                _write_host(host, draft / "hosts" / host.name)
+                _write_host(host, wheels, draft / "hosts" / host.name)
             draft.rename(folder)
         finally:
             shutil.rmtree(draft, ignore_errors=True)
@@ -31,16 +32,24 @@ def export(hosts: list[Host], package: Package, wheels: dict[str, bytes], folder
         raise ConfigError(f"cannot write {folder}: {error.strerror}") from None
 
 
-def _write_host(host: Host, folder: Path) -> None:
+def _write_host(host: Host, wheels: dict[str, bytes], folder: Path) -> None:
     files = {file.path: file for unit in host.units for file in unit.files}
     for path, file in files.items():
         _write(folder / "files" / path.lstrip("/"), file.content, file.mode)
+    commands = []
+    for unit in host.units:
+        if unit.environment:
+            command, needed = installer(unit.environment, unit.user, wheels)
+            commands.append({"folder": f"requirements/{unit.instance}", "command": command})
+            for name, content in needed.items():
+                _write(folder / "requirements" / unit.instance / name, content, mode_of(content))
     manifest = {
         "name": host.name,
         "ssh": host.ssh,
         "packages": sorted({VENV_PACKAGE, *(name for u in host.units for name in u.packages)}),
         "users": sorted({unit.user for unit in host.units if unit.user}),
         "databases": sorted({unit.database for unit in host.units if unit.database}),
+        "requirements": commands,
         "files": [
             {"path": path, "owner": "root", "group": file.group, "mode": f"{file.mode:04o}"}
             for path, file in files.items()

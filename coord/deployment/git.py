@@ -7,6 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from coord.deployment.copied_packages import is_from_package
+
 IGNORED: Final = """\
 # Secrets, with the copies that editors make of them. Back them up in a safe place.
 *.key
@@ -44,7 +46,8 @@ def exposed_secrets(directory: Path) -> Iterator[str]:
     listed = git(directory, "ls-files", "-z", "--cached", "--others", "--exclude-standard") or ""
     for name in filter(None, listed.split("\0")):
         content = _read(directory / name)
-        if PRIVATE_KEY.search(content) or any(one in content for one in passwords):
+        has_key = PRIVATE_KEY.search(content) and not is_from_package(directory / name, content)
+        if has_key or any(one in content for one in passwords):
             yield name
 
 

@@ -4,8 +4,9 @@ import re
 from collections.abc import Iterator
 
 from coord.deployment import versions
+from coord.deployment.copied_packages import unusable_modules
 from coord.deployment.layout import SECRET_NAME, UNPINNED
-from coord.deployment.model import Unit
+from coord.deployment.model import File, Unit
 from coord.deployment.package import Package
 from coord.deployment.survey import WRITTEN_FOLDERS, Survey, rival_services
 
@@ -107,6 +108,20 @@ def exposures(unit: Unit) -> Iterator[str]:
             )
         if b"\nSupplementaryGroups=coord" in file.content:
             yield f"{unit.name} has the node's group; run: coordctl service secure {unit.group}"
+
+
+def check_compiled_modules(unit: Unit, survey: Survey) -> Iterator[tuple[File, str]]:
+    """One file that the host's Python cannot load stands for all. A new one is preferred."""
+    python, machine = survey.get("host", "python"), survey.get("host", "machine")
+    modules = unusable_modules(unit.files, python, machine) if python and unit.runs_python else ()
+    if found := min(modules, key=lambda module: survey.has(module[0]), default=None):
+        file, built_for = found
+        problem = (
+            f"{file.source} was built for {built_for}, but this host has Python {python} on "
+            f"{machine}; replace the copied packages of {unit.instance} with a requirements.txt, "
+            f"and set requirements = true for it in deploy.toml"
+        )
+        yield file, problem
 
 
 def check_version(unit: Unit, survey: Survey) -> Iterator[str]:

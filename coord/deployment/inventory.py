@@ -41,6 +41,8 @@ class Service:
     """Each of the hosts also runs these routers, named by their files."""
     packages: tuple[str, ...]
     version: str = ""
+    requirements: bool = False
+    """Whether a requirements.txt among its files is installed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +122,7 @@ def _read_service(table: Table, known_hosts: dict[str, str]) -> Service:
         routers=tuple(file for key, file in ROUTER_KEYS.items() if table.flag(key, False)),
         packages=table.texts("packages"),
         version=table.text("version"),
+        requirements=table.flag("requirements", False),
     )
     if not re.fullmatch(rf"|{UNPINNED}|[0-9]+(\.[0-9]+)?", service.version):
         table.error("version", f'must be a major version such as "17" or "11.8", or "{UNPINNED}"')

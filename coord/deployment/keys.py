@@ -16,6 +16,7 @@ from coord.config import Config
 from coord.config.certs import PREVIOUS
 from coord.config.chains import longest_lived_path, parse
 from coord.config.schema import path_for_node
+from coord.deployment.copied_packages import is_from_package
 from coord.deployment.git import PRIVATE_KEY
 from coord.errors import ConfigError, InvalidArgument
 
@@ -73,7 +74,8 @@ class KeyGuard:
 
     def check(self, path: Path, content: bytes, *, own: bytes = b"", shared: bool = False) -> None:
         """Raises ConfigError if the file has a key of the cluster other than that of the
-        certificate `own`. A file that is `shared` by several hosts may have no key at all."""
+        certificate `own`. A file that is `shared` by several hosts may have no key at all, unless
+        a Python package has brought it."""
         allowed = list(_certified_keys(own))[:1]
         found = [key for key in _private_keys(content) if key not in allowed]
         for key, owner in self._owners:
@@ -82,10 +84,11 @@ class KeyGuard:
                     f"{path} contains the private key of {owner}, which must not be copied to a "
                     f"host with it: remove it"
                 )
-        if path.suffix in (".p12", ".pfx"):
+        if path.suffix in (".p12", ".pfx") and not is_from_package(path, content):
             raise ConfigError(f"{path} may contain a key of the cluster: use PEM files instead")
         # The libraries in a compiled program contain the headers of keys, and keys for self-tests.
-        if shared and not is_compiled(content) and (found or _has_key_header(content)):
+        has_key = shared and not is_compiled(content) and (found or _has_key_header(content))
+        if has_key and not is_from_package(path, content):
             raise ConfigError(
                 f"{path} contains a private key, and would be copied to all hosts of the service: "
                 f"move it to hosts/HOST/ for each host that needs it"

@@ -10,6 +10,7 @@ REPLACING_FILE: Final = ".replacing"
 """Has the arguments of a `replace-host` whose deployment is not complete."""
 CERTS: Final = "certs"
 AGENT_FILE: Final = "agent.toml"
+REQUIREMENTS_FILE: Final = "requirements.txt"
 ROUTER_FILE: Final = "router.env"
 READ_ROUTER_FILE: Final = "read-router.env"
 ROUTER_KEYS: Final = {"router": ROUTER_FILE, "read_router": READ_ROUTER_FILE}
@@ -62,6 +63,15 @@ class ServicePaths:
     @property
     def home(self) -> str:
         return f"/var/lib/{self.user}"
+
+    @property
+    def environments(self) -> str:
+        """On a host: has a Python environment for each version of its requirements."""
+        return f"/opt/coord/services/{self.name}"
+
+    def database_file(self, database: str) -> str:
+        """On a host: has the variables with which it connects to that database."""
+        return f"{self.etc}/databases/{database}.env"
 
     @property
     def locks(self) -> str:

@@ -23,6 +23,24 @@ class File:
 
 
 @dataclass(frozen=True, slots=True)
+class PythonEnvironment:
+    """A service's requirements.txt, installed."""
+
+    folder: str
+    """On the host. Its name changes with `sources`."""
+    sources: tuple[tuple[str, bytes], ...] = field(repr=False)
+    """The files that pip needs, by their path in the service's folder."""
+    program: str
+    """It must be on the service's PATH after the installation. Empty if it has a full path."""
+    needs_sdk: bool
+
+    @property
+    def marker(self) -> str:
+        """Exists once the installation is complete, and has the version of its Python."""
+        return f"{self.folder}/python-version"
+
+
+@dataclass(frozen=True, slots=True)
 class Unit:
     """A systemd service, and the files that it reads. Units may share a file."""
 
@@ -56,6 +74,11 @@ class Unit:
     """Whether the program is the member, and its agent only runs it."""
     imports_coord: bool = False
     """Whether the program may load modules from the host's coord at any time."""
+    runs_python: bool = False
+    """The program runs with the host's python3, as far as that can be seen."""
+    environment: PythonEnvironment | None = None
+    uses: tuple[str, ...] = ()
+    """The databases whose address and password the program gets."""
     options: tuple[str, ...] = field(default=(), repr=False)
     """A router's command line."""
     options_at: str = ""

@@ -23,19 +23,21 @@ from coord.deployment.layout import (
     DEPLOY_FILE,
     DROP_INS,
     HOSTS,
+    REQUIREMENTS_FILE,
     SECRET_NAME,
     SERVICE_NAME,
     SERVICE_NAME_RULE,
 )
 from coord.deployment.model import Deployment, Unit
 from coord.deployment.new_host import NewHost, parse_host
-from coord.deployment.removal import kept_secrets, restore_files, restore_settings
+from coord.deployment.removal import kept_secrets, last_removal, restore_files, restore_settings
 from coord.deployment.service_texts import NewService
 from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
 
 _JOINS_GROUP: Final = re.compile(rb"coord(\.(sync\.)?Member\(|\.\(\*Client\)\.Run\b)")
 """In Python's source, and in the function names of a Go binary."""
+_PYTHON_WORD: Final = re.compile(r"\b(python[\d.]*|gunicorn|uvicorn|flask|celery)\b|\.py\b")
 
 
 def add_service(
@@ -60,7 +62,8 @@ def add_service(
         for step in DatabaseTls(directory, listed).remaining_steps():
             step(edits)
         edits.append(directory / CLUSTER_FILE, texts.cluster_sections(service, hosts))
-        sections = [*(host.section for host in new_hosts), texts.deploy_section(service, hosts)]
+        section = texts.deploy_section(service, hosts, requirements=_is_python(directory, service))
+        sections = [*(host.section for host in new_hosts), section]
         edits.append(directory / DEPLOY_FILE, "".join(sections))
         reused = (one for one in identities.reused(directory) if one.service == service.name)
         identities.replace_identities(edits, directory, reused)
@@ -91,6 +94,14 @@ def _locked(directory: Path) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
+
+
+def _is_python(directory: Path, service: NewService) -> bool:
+    """Whether it may be a Python program. Its files may still have to be written."""
+    folders = (directory, last_removal(directory, service.name) or directory)
+    has_file = any((one / service.paths.source / REQUIREMENTS_FILE).exists() for one in folders)
+    looks_so = service.sdk or any(map(_PYTHON_WORD.search, service.command))
+    return bool(service.command) and (has_file or looks_so)
 
 
 def _check_options(service: NewService) -> None:

@@ -72,6 +72,8 @@ class Step:
     remove: list[str] = field(default_factory=list)
     unfinished: set[str] = field(default_factory=set)
     """The paths that the host has on record as written since the unit was last known to work."""
+    install_requirements: bool = False
+    """Whether the host lacks the unit's Python environment."""
     trust_first: File | None = None
     """The old and the new CAs, to be in place on all hosts before any certificate changes."""
     trust_last: File | None = None
@@ -128,6 +130,8 @@ class HostPlan:
         )
         for step in (step for step in self.steps if step.needed):
             folder = ServicePaths(step.unit.group).etc
+            if step.install_requirements:
+                yield f"install the requirements of {step.unit.instance}"
             yield from (f"write {one}" for one in summarize([f.path for f in step.write], folder))
             yield from (f"remove {one}" for one in summarize(step.remove, folder))
             remark = ""
@@ -182,6 +186,8 @@ def plan_host(
         # A host that has the service already may be in the middle of an upgrade.
         is_new = not survey.get("text", main_file(unit)) or unit.database == "postgres"
         (plan.problems if is_new else plan.notes).extend(host_checks.check_version(unit, survey))
+        for file, problem in host_checks.check_compiled_modules(unit, survey):
+            (plan.notes if survey.has(file) else plan.problems).append(problem)
         plan.steps.append(step)
         plan.problems += _check_unit(step, survey, installs=bool(plan.packages))
     if not any(step.running for step in plan.steps):
@@ -242,6 +248,12 @@ def _plan_unit(host: Host, unit: Unit, survey: Survey) -> Step:
     )
     if any(p.startswith("/etc/systemd/") or (is_program and p not in old) for p in step.remove):
         needs.append(Action.RESTART)
+    # After an upgrade of Debian, an environment has the packages of the former Python.
+    if unit.environment:
+        built_with = survey.get("text", unit.environment.marker)
+        if not built_with or built_with != survey.get("host", "python"):
+            step.install_requirements = True
+            needs.append(Action.RESTART)
     step.action = max([pending, *needs])
     return step
 

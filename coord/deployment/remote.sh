@@ -31,6 +31,7 @@ survey() {
   # The Python that setup-debian would use.
   fact host python "$({ /opt/coord/bin/python -V || python3 -V ||
     apt-cache policy python3 | grep Candidate:; } | grep -oP ' \K\d+\.\d+')"
+  fact host machine "$(uname -m)"
   fact host time "$(date +%s)"
   fact host free "$(df --output=avail --block-size=1M /opt | tail -n 1)"
   fact host addresses "$(hostname -I || true)"
@@ -303,6 +304,13 @@ restore() {
     sync "$path.coord-new"
     mv -T "$path.coord-new" "$path"
   done
+}
+
+# The arguments are the folder with a service's Python environments, and the one to keep, if any.
+remove_environments() {
+  [[ -d $1 ]] || return 0
+  find "$1" -mindepth 1 -maxdepth 1 ! -path "${2:-}" -exec rm -rf {} +
+  rmdir --ignore-fail-on-non-empty "$1"
 }
 
 # Keeps package upgrades from starting these services of the distribution.

@@ -4,7 +4,7 @@ import os
 import re
 import shlex
 from collections import ChainMap
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv6Address
 from itertools import pairwise
@@ -24,7 +24,7 @@ from coord.agent.virtual_ip.plan import moves_address
 from coord.config import Config
 from coord.config.access import Role, covers
 from coord.config.load import read_text
-from coord.deployment import keys
+from coord.deployment import keys, python_environment
 from coord.deployment.agent_file import AgentFile
 from coord.deployment.identities import identity_of
 from coord.deployment.inventory import Service
@@ -109,7 +109,6 @@ class ServiceFolder:
         self, source: AgentFile, agent: AgentConfig, member: MemberConfig, files: dict[str, File]
     ) -> Unit:
         name = self._service.name
-        self._check_references(source.text, files)
         packages, shipped = [*self._service.packages], []
         if member.virtual_ips or moves_address(member.hooks.on_promote):
             packages += ["iproute2", "iputils-arping"]
@@ -120,6 +119,9 @@ class ServiceFolder:
         for router in agent.routers:
             packages += _router_packages(router.pooled)
         database = _DATABASES.get(type(member.database))
+        drop_ins = [*self._drop_ins("agent", name, shipped)]
+        uses = [] if database else self._used_databases(source.text, drop_ins, files)
+        self._check_references(source.text, [*files, *map(self._paths.database_file, uses)])
         if database and (password := files.get(f"{self._paths.etc}/password")):
             try:
                 parse_passwords(password.content)
@@ -128,7 +130,15 @@ class ServiceFolder:
         program, sdk = member.program.command[0], member.program.run == Run.SDK
         comes_with_coord = sdk and (program == "python3" or program.startswith("/opt/coord/"))
         is_compiled = program in files and keys.is_compiled(files[program].content)
-        programs = [] if database or comes_with_coord else [program]
+        environment = None
+        if self._service.requirements and not database:
+            credentials = self._paths.credentials.values()
+            own = {path: file for path, file in files.items() if path not in credentials}
+            environment = python_environment.describe(self._paths, own, program, sdk=sdk)
+        if environment:
+            drop_ins.append(python_environment.drop_in(environment, Unit("agent", name, ()).name))
+        is_installed = comes_with_coord or (environment and environment.program)
+        programs = [] if database or is_installed else [program]
         if database == "mysql" and "programs" not in source.values[database]:
             programs = ["mysqld", "mysqladmin"]
         ports = [port for *_, port in ports_of(member)] + [one.port for one in agent.routers]
@@ -143,7 +153,7 @@ class ServiceFolder:
                 main,
                 *parts,
                 *(files.values() if database else self._program_files(source, member, files)),
-                *self._drop_ins("agent", name, shipped),
+                *drop_ins,
             ),
             group=name,
             member=member.member.id,
@@ -159,8 +169,21 @@ class ServiceFolder:
             version=version if database else "",
             idle_standbys=not database and member.program.run != Run.ALWAYS,
             sdk=sdk,
-            imports_coord=sdk and not is_compiled,
+            imports_coord=(environment.needs_sdk if environment else sdk) and not is_compiled,
+            runs_python=bool(environment) or _runs_python(member.program.command, files),
+            environment=environment,
+            uses=tuple(uses),
         )
+
+    def _used_databases(self, text: str, drop_ins: list[File], files: dict[str, File]) -> list[str]:
+        """Those whose file of variables is named, unless the service has that file itself."""
+        texts = (text, *(file.content.decode("utf-8-sig") for file in drop_ins))
+        named = dict.fromkeys(path for one in texts for path in self._references(one))
+        return [
+            Path(path).stem
+            for path in named
+            if path == self._paths.database_file(Path(path).stem) and path not in files
+        ]
 
     def _agent_files(self, source: AgentFile) -> list[File]:
         """The agent's file. If that has two parts, they follow, for a recovery of the directory."""
@@ -286,7 +309,7 @@ class ServiceFolder:
         text = re.sub(r"(?m)(^|\s)#.*", "", text)
         return re.findall(rf"{re.escape(self._paths.etc)}/[\w.@+/-]+", text)
 
-    def _check_references(self, text: str, files: dict[str, File]) -> None:
+    def _check_references(self, text: str, files: Collection[str]) -> None:
         """Files with secrets are not in git, so a fresh clone lacks them."""
         for named in self._references(text):
             if not any(Path(file).is_relative_to(named) for file in files):
@@ -334,6 +357,13 @@ def _walk(folder: Path, skipped: tuple[str, ...] = ()) -> Iterator[Path]:
             yield from _walk(path)
         else:
             yield path
+
+
+def _runs_python(command: tuple[str, ...], files: dict[str, File]) -> bool:
+    """Whether the command, or the first line of its script, names the host's python3."""
+    script = files[command[0]].content[:100] if command[0] in files else b""
+    line = " ".join([*command, script.partition(b"\n")[0].decode(errors="replace")])
+    return bool(re.search(r"(^|[\s!])(/usr/bin/|/opt/coord/bin/)?python3?(\s|$)", line))
 
 
 def _with_programs(agent_file: File, version: str) -> File:

@@ -91,9 +91,11 @@ def cluster_sections(service: NewService, hosts: list[str]) -> str:
     return _text(lines)
 
 
-def deploy_section(service: NewService, hosts: list[str]) -> str:
+def deploy_section(service: NewService, hosts: list[str], *, requirements: bool) -> str:
     lines = ["", "[[service]]", f"name = {toml(service.name)}", f"hosts = {toml(hosts)}"]
     lines += [f"{key} = true" for key, file in ROUTER_KEYS.items() if file in service.routers]
+    if requirements:
+        lines.append("requirements = true  # Install its requirements.txt, if it has one.")
     if package := _PACKAGES.get(service.database):
         lines.append(f"packages = {toml([package])}")
     if service.database:

@@ -103,6 +103,7 @@ def take_survey(connection: Connection, host: Host, names: Iterable[str] = ()) -
         questions += [
             ("text", f.path) for f in unit.files if any(map(PurePath(f.path).match, compared))
         ]
+        questions += [("text", unit.environment.marker)] if unit.environment else []
         questions += [("package", name) for name in unit.packages]
         questions += [("program", name) for name in unit.programs]
     survey = ask(connection, dict.fromkeys(question for question in questions if question[1]))

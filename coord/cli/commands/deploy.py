@@ -20,7 +20,8 @@ wheels_option = click.option(
     "--wheels",
     type=click.Path(path_type=Path, exists=True, file_okay=False),
     metavar="FOLDER",
-    help="Install coord's dependencies from these wheels, for hosts without internet access.",
+    help="Install coord's dependencies and the services' requirements from these wheels, for hosts"
+    " without internet access.",
 )
 delete_data_option = click.option(
     "--delete-data", is_flag=True, help="Also delete the data on the hosts. This cannot be undone."

@@ -288,5 +288,7 @@ def forget_units(
         elif folders:
             role = ", the last primary," * _is_primary(surveys[host], unit, gate)
             lines.append(f"{host.name}{role} keeps {folders[0]}.")
+        if unit.kind == "agent":
+            site.connect(host).call("remove_environments", ServicePaths(unit.instance).environments)
         site.connect(host).call("forget", unit.name, *(file.path for file in unit.files))
     return lines

@@ -14,6 +14,7 @@ from coord.deployment.plan import Action, Step
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.interfaces import Cluster, Console
 from coord.deployment.rollout.last_primary import has_lineage
+from coord.deployment.service_texts import APP_PASSWORD
 from coord.deployment.survey import MemberName
 from coord.errors import CoordError, Rejected, Unavailable
 from coord.system.clock import monotonic_s, sleep
@@ -66,18 +67,41 @@ class Rollout:
         self._deploy_nodes()
         if any(one.action is ConfigAction.APPLY for one in self._cluster.compare_settings()):
             self._cluster.apply_settings()
-        for service in dict.fromkeys(task.step.unit.instance for task in self._needed("agent")):
-            tasks = [t for t in self._needed("agent") if t.step.unit.instance == service]
-            self._deploy_agents(tasks, (first_members or {}).get(service, ""))
-        for task in sorted(self._needed("router"), key=lambda task: task.step.running):
+        for stage in self._stages():
+            agents = [task for task in stage if task.step.unit.kind == "agent"]
+            for service in dict.fromkeys(task.step.unit.instance for task in agents):
+                tasks = [task for task in agents if task.step.unit.instance == service]
+                self._deploy_agents(tasks, (first_members or {}).get(service, ""))
+            self._deploy_routers([task for task in stage if task.step.unit.kind == "router"])
+        for host in self._hosts:
+            self._prepare(host)
+        self._retire_authorities()
+
+    def _stages(self) -> list[list[Task]]:
+        """A database that a program uses comes first, with its routers, because the program may
+        need it in order to start. But if the database has a new password, the program cannot log in
+        until it has that too, so it comes first itself."""
+        tasks = [*self._needed("agent"), *self._needed("router")]
+        used = {name for _, step in self._tasks for name in step.unit.uses}
+        with_new_password = {
+            step.unit.group
+            for _, step in tasks
+            if step.running and any(file.path.endswith(f"/{APP_PASSWORD}") for file in step.write)
+        }
+
+        def stage(task: Task) -> int:
+            group = task.step.unit.group
+            return 1 if group not in used else 2 if group in with_new_password else 0
+
+        return [[task for task in tasks if stage(task) == number] for number in range(3)]
+
+    def _deploy_routers(self, tasks: list[Task]) -> None:
+        for task in sorted(tasks, key=lambda task: task.step.running):
             self._gate.wait()
             self._apply(task)
             if task.step.verb in ("start", "restart"):
                 self._restart(task)
             task.host.finish(task.step)
-        for host in self._hosts:
-            self._prepare(host)
-        self._retire_authorities()
 
     def _say(self, task: Task, text: str) -> None:
         self._console.say(f"{task.host.name}: {text}")
@@ -107,8 +131,15 @@ class Rollout:
             self._console.say(f"{host.name}: installing coord")
             host.install_coord()
 
+    def _install_requirements(self, task: Task) -> None:
+        if task.step.install_requirements:
+            self._prepare(task.host)
+            self._say(task, f"installing the requirements of {task.step.unit.instance}")
+            task.host.install_requirements(task.step)
+
     def _apply(self, task: Task) -> None:
         self._prepare(task.host)
+        self._install_requirements(task)
         verb = "reloading" if task.step.verb == "reload" else "writing the files of"
         self._say(task, f"{verb} {task.step.unit.name}")
         task.host.apply(task.step)
@@ -279,6 +310,8 @@ class Rollout:
         """Members with a problem come first, and the primary last. A group that does not serve is
         checked only when all have had their turn, because its primary may need a standby."""
         gate = self._gate
+        for task in tasks:  # If that fails on one host, no other has changed its version.
+            self._install_requirements(task)
         gate.wait()
         self._protect_what_works()
         reloaded = self._repair_logins(tasks)

@@ -1,0 +1,106 @@
+"""A service's own Python environment, which each host builds from the service's requirements.txt.
+
+Each version of the requirements has a folder of its own, and a drop-in puts that on the service's
+PATH. So the running version stays intact, and putting the previous files back returns to it.
+"""
+
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from hashlib import sha256
+from importlib.resources import files as package_files
+from typing import Final
+
+from coord.deployment.layout import REQUIREMENTS_FILE, ServicePaths
+from coord.deployment.model import File, PythonEnvironment
+
+SCRIPT: Final = "python_environment.sh"
+DROP_IN: Final = "coord-python.conf"
+SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_INCLUDE: Final = re.compile(r"(?m)^\s*(?:-[rc]|--requirement|--constraint)[\s=]*(\S+)")
+
+
+def describe(
+    paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool
+) -> PythonEnvironment | None:
+    """`files` are the service's own, by their path on the host. None without requirements."""
+    contents = {path.removeprefix(f"{paths.etc}/"): file.content for path, file in files.items()}
+    if REQUIREMENTS_FILE not in contents:
+        return None
+    lists = dict(_requirement_files(REQUIREMENTS_FILE, contents, paths.etc, set()))
+    named = {one for name, text in lists.items() for one in _named_paths(name, text)}
+    sources = {
+        name: content
+        for name, content in sorted(contents.items())
+        if name in lists or any(one in (name, ".") or name.startswith(f"{one}/") for one in named)
+    }
+    sums = "".join(f"{name} {sha256(content).hexdigest()}\n" for name, content in sources.items())
+    folder = f"{paths.environments}/{sha256(sums.encode()).hexdigest()[:16]}"
+    # pip runs before the files are in their place, so it gets copies.
+    for name in lists:
+        sources[name] = sources[name].replace(
+            f"{paths.etc}/".encode(), f"{folder}/source/".encode()
+        )
+    return PythonEnvironment(
+        folder,
+        tuple(sources.items()),
+        program="" if "/" in program else program,
+        needs_sdk=sdk
+        or any(re.search(r"(?mi)^\s*coord(?![\w.-])", text) for text in lists.values()),
+    )
+
+
+def path_variable(environment: PythonEnvironment) -> str:
+    return f"PATH={environment.folder}/bin:{SYSTEM_PATH}"
+
+
+def drop_in(environment: PythonEnvironment, unit: str) -> File:
+    lines = (
+        "# The Python environment from the service's requirements.txt.",
+        "[Service]",
+        f"Environment={path_variable(environment)}",
+        "Environment=COORD_OWN_PYTHON=1",
+    )
+    content = "".join(f"{line}\n" for line in lines).encode()
+    return File(f"/etc/systemd/system/{unit}.d/{DROP_IN}", content, 0o644, "root", "restart")
+
+
+def installer(
+    environment: PythonEnvironment, user: str, wheels: Mapping[str, bytes]
+) -> tuple[list[str], dict[str, bytes]]:
+    """A command for root, and the files of the folder in which it has to run."""
+    command = ["bash", SCRIPT, environment.folder, user, environment.program]
+    command.append("sdk" * environment.needs_sdk)
+    files = {f"source/{name}": content for name, content in environment.sources}
+    files[SCRIPT] = (package_files("coord.deployment") / SCRIPT).read_bytes()
+    return command, {**files, **wheels}
+
+
+def _requirement_files(
+    name: str, contents: Mapping[str, bytes], etc: str, seen: set[str]
+) -> Iterator[tuple[str, str]]:
+    """This file and those that it includes, with their texts. Comments are left out, and paths in
+    the service's folder `etc` are made relative."""
+    if name in seen or name not in contents:
+        return
+    seen.add(name)
+    # PowerShell redirects the output of `pip freeze` as UTF-16, which pip understands.
+    is_wide = contents[name].startswith((b"\xff\xfe", b"\xfe\xff"))
+    text = contents[name].decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+    text = re.sub(r"(?m)(^|\s)#.*", "", text).replace(f"{etc}/", "./" + "../" * name.count("/"))
+    yield name, text
+    for included in _INCLUDE.findall(text):
+        path = posixpath.normpath(posixpath.join(posixpath.dirname(name), included))
+        yield from _requirement_files(path, contents, etc, seen)
+
+
+def _named_paths(name: str, text: str) -> Iterator[str]:
+    """What may be a local wheel, project or folder of wheels. pip looks for some beside the file
+    that names them, and for others in its working directory."""
+    words = re.findall(r"(?m)^\s*(?:-f|--find-links)[\s=]*(\S+)", text)
+    for word in re.findall(r"""[^\s=;'"]+""", re.sub(r"file:(//)?|\[.*?\]", " ", text)):
+        if "/" in word or word.startswith(".") or word.endswith((".whl", ".tar.gz", ".zip")):
+            words.append(word)
+    for word in words:
+        for folder in ("", posixpath.dirname(name)):
+            yield posixpath.normpath(posixpath.join(folder, word))
