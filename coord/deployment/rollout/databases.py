@@ -170,7 +170,7 @@ def change_application_password(site: Site, service: str) -> None:
                 edits.replace(path, stored.sub(rf"\g<1>{secret}", text))
         edits.replace(folder / APP_PASSWORD, f"{new}\n")
     pending.unlink()
-    deploy_hosts(site)
+    deploy_hosts(site, yes=True)  # A program that is not restarted could no longer log in.
 
 
 def _agents(site: Site, service: str) -> dict[Host, Unit]:

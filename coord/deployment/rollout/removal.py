@@ -35,7 +35,14 @@ STOPPED = "The removal has begun, but is not complete. Run the same command agai
 
 def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> list[str]:
     """Returns the lines of its result. Each step can be repeated."""
-    surveys = _survey(site, list(site.load().hosts))
+    hosts = list(site.load().hosts)
+    if user := next((one.group for host in hosts for one in host.units if name in one.uses), ""):
+        paths = ServicePaths(user)
+        raise ConfigError(
+            f"nothing was changed, because {user} uses {name}: remove that service first, or take "
+            f"{paths.database_file(name)} out of its files in {paths.source}/"
+        )
+    surveys = _survey(site, hosts)
     units = [
         one for one in placed_units(surveys) if one[1].kind != "node" and _service(one[1]) == name
     ]

@@ -83,11 +83,7 @@ class Rollout:
         until it has that too, so it comes first itself."""
         tasks = [*self._needed("agent"), *self._needed("router")]
         used = {name for _, step in self._tasks for name in step.unit.uses}
-        with_new_password = {
-            step.unit.group
-            for _, step in tasks
-            if step.running and any(file.path.endswith(f"/{APP_PASSWORD}") for file in step.write)
-        }
+        with_new_password = {step.unit.group for _, step in tasks if _has_new_password(step)}
 
         def stage(task: Task) -> int:
             group = task.step.unit.group
@@ -568,3 +564,9 @@ class Rollout:
         ]
         ready = not standbys or any(not member.ineligible for member in standbys)
         return "" if ready else f"no standby of {group} can take over yet"
+
+
+def _has_new_password(step: Step) -> bool:
+    """Whether its database accepts that already. A pooling router first needs its list of users."""
+    names = {file.path.rpartition("/")[2] for file in step.write}
+    return step.running and APP_PASSWORD in names and "users.txt" not in names
