@@ -197,7 +197,7 @@ def password(settings: CliSettings, name: str, account: str) -> None:
     """Give an account of a database a new random password, and deploy it.
 
     No server restarts, and open sessions continue. The application needs its new password for its
-    next login.
+    next login. A service that gets it from `deploy` is restarted with it.
 
     \b
     Example:
