@@ -12,7 +12,8 @@ def summarize(paths: list[str], folder: str) -> list[str]:
     """Each line is a path, or counts the files in a subfolder of `folder`. If that is too long, one
     line stands for all subfolders, or else for the whole folder."""
     inside = [path for path in paths if path.startswith(f"{folder}/")]
-    direct, subfolders = [], defaultdict(list)
+    direct: list[str] = []
+    subfolders: dict[str, list[str]] = defaultdict(list)
     for path in inside:
         name, slash, _ = path.removeprefix(f"{folder}/").partition("/")
         (subfolders[name] if slash else direct).append(path)
