@@ -97,7 +97,7 @@ def _requirement_files(
 def _named_paths(name: str, text: str) -> Iterator[str]:
     """What may be a local wheel, project or folder of wheels. pip looks for some beside the file
     that names them, and for others in its working directory."""
-    words = re.findall(r"(?m)^\s*(?:-f|--find-links)[\s=]*(\S+)", text)
+    words = re.findall(r"(?m)^\s*(?:-\w[ \t]*|--[\w-]+[ \t=]+)(\S+)", text)  # Options' values.
     for word in re.findall(r"""[^\s=;'"]+""", re.sub(r"file:(//)?|\[.*?\]", " ", text)):
         if "/" in word or word.startswith(".") or word.endswith((".whl", ".tar.gz", ".zip")):
             words.append(word)
