@@ -19,12 +19,12 @@ from coord.errors import Unavailable
 log = logging.getLogger("coord.agent")
 
 COMPARISONS_MAX: Final = 10_000**2
-"""A table's rows, times those that are searched for each. This many take a standby seconds."""
+"""The limit of a table's rows times those searched for each. So many take seconds."""
 SEARCHED_MIN: Final = 1000
-"""An index that leaves fewer rows to search is good enough, however large the table is."""
+"""The searched rows below which an index is good enough for any table."""
 PAUSE_S: Final = 4.0
 PAUSE_PER_TABLE_S: Final = 0.05
-"""A search reads each table's definition, so a large catalog is searched less often."""
+"""The added pause for each table, whose definition a search has to read."""
 RETRY_S: Final = 30.0
 NAMED_MAX: Final = 8
 
@@ -87,7 +87,7 @@ class KeylessTables:
         await asyncio.sleep(pause_s)
 
     async def _select_slow(self, tables: set[Table]) -> list[Table]:
-        """Estimates make the server open a table, so they are read for as few as possible."""
+        """The slow tables, largest first. Reads few estimates, because each opens a table."""
         sizes = {_table(row): int(row["size"] or 0) for row in await self._about(SIZES, tables)}
         slow = {table for table, size in sizes.items() if _is_slow(size, 1)}
         for index in await self._about(INDEXES, slow):

@@ -58,7 +58,7 @@ NEW_MARIADB: Final = {
 }
 """Inherited by a copy that the agent makes, and not by an adopted one."""
 APPLIERS: Final = 16
-"""Without `sync_relay_log`. They share the syncs of their commits, as the primary's sessions do."""
+"""The parallel appliers without `sync_relay_log`. They share the syncs of their commits."""
 SILENT_SOURCE_S: Final = 10
 """A standby reconnects after this long without an event or a heartbeat. No client is affected."""
 PURGE_REPLICAS: Final = "slave-connections-needed-for-purge"
@@ -270,7 +270,8 @@ class Configuration:
         return self.given.get(SCHEDULER, "OFF" if f"skip-{SCHEDULER}" in self.given else None)
 
     def write_files(self, statements: str = "") -> None:
-        """Call before each start. The server runs `statements` before it accepts connections."""
+        """Writes the files for a start. The server runs `statements` before accepting
+        connections."""
         self.save_inherited(self._data, self.inherited())
         own = SET_SCHEDULER.sub("", self.init_statements())
         extra = f"SET sql_mode = DEFAULT;\n{own}" if own else ""

@@ -113,7 +113,7 @@ class Events:
         """The record on disk. It differs from `_record` at most in an earlier position, which only
         makes a promotion read more of the log. None if it is unknown."""
         self._writer = ThreadPool(1, "events")
-        """One thread, so that a cancelled write cannot replace the next role's record."""
+        """The only thread that writes, so a cancelled write cannot replace a newer record."""
         self._watching = asyncio.Lock()
         """Keeps a standby from saving a position of the binary log while that log is replaced."""
         self._complete_at: dict[int, int] = {}

@@ -21,7 +21,7 @@ log = logging.getLogger("coord.agent")
 LOCK_CHECK_S: Final = 0.25
 IDLE_S: Final = 2
 ROUNDS_BEFORE_ALL: Final = 12
-"""A lock that outlasts this many rounds belongs to a busy session of the agent's account."""
+"""The rounds after which the busy sessions of the agent's account are disconnected too."""
 ROW_LOCK_WAITS: Final = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'"
 INTERNAL_USERS: Final = ("system user", "event_scheduler")
 OWN_STATEMENT: Final = re.compile("(START|STOP|RESET|CHANGE) (REPLICA|SLAVE|MASTER)|SET GLOBAL")
@@ -60,8 +60,8 @@ async def release_locks(
 
 
 async def _is_read_only(server: Server) -> bool:
-    """A failed promotion may have left it writable. To end a commit's wait for a standby would let
-    the commits that are grouped with it succeed."""
+    # A failed promotion may have left it writable. To end a commit's wait for a standby would let
+    # the commits that are grouped with it succeed.
     with suppress(Unavailable):
         (row,) = await server.query("SELECT @@read_only AS read_only")
         return is_read_only(row["read_only"])
@@ -69,7 +69,7 @@ async def _is_read_only(server: Server) -> bool:
 
 
 async def _disconnect_clients(server: Server, sessions: list[Row], *, busy_too: bool) -> None:
-    """`sessions` is the result of SHOW PROCESSLIST."""
+    """Kills clients among the rows of SHOW PROCESSLIST."""
     log.warning("a lock blocks the promotion; disconnecting clients")
     for one in sessions:
         if _may_disconnect(one, server.settings.role, busy_too=busy_too):
@@ -78,7 +78,7 @@ async def _disconnect_clients(server: Server, sessions: list[Row], *, busy_too: 
 
 
 async def _replay_position(control: ReplicationControl) -> History | None:
-    """None if nothing is left to apply. Empty if the server does not tell."""
+    """What is applied; None if that is everything, empty if it is unknown."""
     try:
         state = await control.read()
     except Unavailable:  # The query can wait behind a STOP REPLICA that waits for the applier.
@@ -87,8 +87,8 @@ async def _replay_position(control: ReplicationControl) -> History | None:
 
 
 def _may_disconnect(session: Row, agent: str, *, busy_too: bool) -> bool:
-    """Ending one of the agent's statements would delay the promotion. An idle session of its
-    account is either an operator's, which may hold the lock, or one that an agent opens again."""
+    """Whether the session may be ended. Of the agent's account, only idle ones may, unless
+    `busy_too`, and never the agent's statements, which the promotion needs."""
     if session["User"] in INTERNAL_USERS or "Binlog" in session["Command"]:
         return False
     if session["User"] != agent or (busy_too and not OWN_STATEMENT.match(session["Info"] or "")):

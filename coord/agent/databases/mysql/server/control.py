@@ -49,10 +49,10 @@ class ReplicationControl(ABC):
         self.ack_variable = f"rpl_semi_sync_{self.replica_word}_enabled"
         """Makes this server acknowledge its source's commits."""
         self.storing: set[str] = set()
-        """The endpoints whose relay logs are known to grow; "" is this server. It is kept by
-        synchronous/large_transactions.py."""
+        """The endpoints whose relay logs are known to grow; "" is this server.
+        synchronous/large_transactions.py keeps it."""
         self.waits_for_backup = False
-        """A statement is being repeated, because a backup's lock makes the server refuse it."""
+        """Whether a statement is being repeated because of a backup's lock."""
         self._clock = clock
         self._executing = asyncio.Lock()
         """Held until the query of an `execute` has ended, even if its caller was cancelled."""
@@ -101,8 +101,8 @@ class ReplicationControl(ABC):
         return False
 
     async def _query_state(self, endpoint: str, *queries: str) -> list[list[Row]]:
-        """A standby may not answer until it has stored a large transaction. Each timeout leaves a
-        session waiting there."""
+        """Queries the state, and retries while a standby stores a large transaction. Each timeout
+        leaves a session waiting."""
         timeout_s = READ_TIMEOUT_S
         while True:
             try:

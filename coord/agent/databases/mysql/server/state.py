@@ -16,8 +16,8 @@ UNKNOWN_GTID: Final = ("is not in the master's binlog", "on the master is missin
 LOCK_WAIT: Final = re.compile("Waiting for (.* lock|table flush)")
 """The states of a thread that waits for another session, except for a row lock."""
 UNPROVEN: Final = "/* coord: unproven */"
-"""In `init_slave` or `init_replica`, where it has no effect. The servers have no variable that is
-meant for a note which other sessions can read."""
+"""The mark in `init_slave` or `init_replica`, where it has no effect. The servers have no variable
+for a note that other sessions can read."""
 FILTERS: Final = (
     *tuple(
         f"Replicate_{verb}_{kind}"
@@ -133,9 +133,9 @@ class ServerState:
     ack_active: bool = False
     """It does so on the present connection."""
     syncs_relay_log: bool = True
-    """It syncs each event before it acknowledges it."""
+    """Whether it syncs each event before acknowledging it."""
     unproven: bool = False
-    """It may have lost commits that it acknowledged; see replication/unsynced.py."""
+    """Whether it may have lost acknowledged commits; see replication/unsynced.py."""
 
     semisync: bool = False
     """Its commits wait for a standby."""
