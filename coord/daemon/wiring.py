@@ -199,7 +199,7 @@ async def start_node(
 
 
 async def _reload_when(due: asyncio.Event, parts: _Parts) -> None:
-    """One reload runs at a time, so an older content of the file never replaces a newer one."""
+    """Reloads when due, one at a time, so older content never replaces newer."""
     while await due.wait():
         due.clear()
         try:
@@ -211,8 +211,8 @@ async def _reload_when(due: asyncio.Event, parts: _Parts) -> None:
 
 
 async def _measure_space(disk: SystemDisk, engine: SyncObjEngine) -> None:
-    """A leader that is low on space allows the others little more than SPACE_CHECK_S to notice that
-    they are too, so the engine must use each measurement at once."""
+    """Measures the free space for the engine to use at once: a leader that is low on space allows
+    the others little more than SPACE_CHECK_S to notice theirs."""
     while True:
         await asyncio.sleep(SPACE_CHECK_S)
         with suppress(OSError):  # A disk that fails stops the node at its next sync.
