@@ -7,7 +7,7 @@ from typing import Final
 CLUSTER_FILE: Final = "cluster.toml"
 DEPLOY_FILE: Final = "deploy.toml"
 REPLACING_FILE: Final = ".replacing"
-"""Has the arguments of a `replace-host` whose deployment is not complete."""
+"""The file with the arguments of an unfinished `replace-host`."""
 CERTS: Final = "certs"
 AGENT_FILE: Final = "agent.toml"
 REQUIREMENTS_FILE: Final = "requirements.txt"
@@ -18,7 +18,7 @@ ROUTER_KEYS: Final = {"router": ROUTER_FILE, "read_router": READ_ROUTER_FILE}
 ROUTER_ENDPOINTS: Final = re.compile(r"(?m)(?<=^COORD_ENDPOINTS=)[^\s\"']+")
 """Their list in a router's file."""
 LAST_PRIMARY_FILE: Final = ".last-primary"
-"""In the folder of a database whose data have outlasted its removal."""
+"""Names the last primary of a removed database whose data remain."""
 HOSTS: Final = "hosts"
 """In a service's folder: has a folder for each host."""
 DROP_INS: Final = {"agent": "agent.d", "router": "router.d"}
@@ -75,7 +75,7 @@ class ServicePaths:
 
     @property
     def locks(self) -> str:
-        """Its own, in an access rule. No service has a slash in its name."""
+        """The access pattern for its locks. No service's name has a slash."""
         return f"{self.name}/*"
 
     @property

@@ -46,7 +46,7 @@ SDK_KEYS = (
     *(("process", key) for key in ("run", "stop_mode", "stop_signal", "stop_timeout")),
     ("agent", "host_clock"),
 )
-"""A program with an SDK gets them only at its start. It learns new endpoints from the nodes."""
+"""The keys that an SDK program gets only at its start. It learns endpoints itself."""
 
 
 class Action(IntEnum):
@@ -199,8 +199,8 @@ def plan_host(
 
 
 def upgrade_action(unit: Unit) -> Action:
-    """A new version interrupts no program, and no caller of a router. But a program that
-    imports coord must not mix the modules of two versions."""
+    """What a new version requires of the unit. A program that imports coord restarts, so that it
+    mixes no modules of two versions."""
     if unit.imports_coord:
         return Action.RESTART
     return {"node": Action.RESTART, "agent": Action.RELOAD, "router": Action.NONE}[unit.kind]
@@ -425,7 +425,7 @@ def _check_node(step: Step, survey: Survey) -> Iterator[str]:
 
 
 def _current_agent_file(unit: Unit, survey: Survey) -> dict[str, Any]:
-    """Empty if the host has no valid file."""
+    """The host's valid file, or else nothing."""
     try:
         return tomllib.loads(survey.get("text", main_file(unit)))
     except tomllib.TOMLDecodeError:

@@ -53,19 +53,18 @@ UNREACHABLE = (
 
 
 class Restore:
-    """Raises CoordError."""
-
+    # Its methods raise CoordError.
     def __init__(
         self, site: Site, lost: Mapping[str, str], given: Source | None, wheels: dict[str, bytes]
     ) -> None:
-        """`lost` has each lost host's new `[USER@]ADDRESS`, or an empty string."""
+        # `lost` has each lost host's new `[USER@]ADDRESS`, or an empty string.
         self._site, self._console = site, site.console
         self._lost, self._given, self._wheels = lost, given, wheels
         self._path = site.directory / layout.CLUSTER_FILE
         self._config = load(self._path)
-        """As it was before this run."""
+        """The configuration before this run."""
         self._record = last_restore(site.directory)
-        """While its stage is "done", this run has yet to begin a restore."""
+        """The present restore's record. Its stage is "done" until one begins."""
         if self._record.id != self._config.cluster.id:
             self._record.stage = "done"
         self._surveys: dict[Host, Survey] = {}
@@ -73,7 +72,7 @@ class Restore:
         """The cluster.toml of the hosts that have a node and its files, as of `_surveys`."""
 
     def run(self, confirm: Callable[[], None], *, dry_run: bool) -> dict[str, Any]:
-        """Returns the result, for JSON. `confirm` raises unless the operator agrees."""
+        """Runs the restore; returns JSON. `confirm` raises unless the operator agrees."""
         site, plan = self._site, {}
         before = site.load().hosts
         if self._record.stage != "written":
@@ -139,7 +138,7 @@ class Restore:
         return changes
 
     def _continues_after_writing(self) -> bool:
-        """If a node's host was lost since, the restored cluster needs a restore of its own."""
+        """Whether a written restore goes on. After a further lost host, a new one begins."""
         if self._record.stage == "written":
             nodes = load(self._path).nodes
             if sum(own.nodes == nodes for own in self._installed.values()) < len(nodes):
@@ -147,7 +146,7 @@ class Restore:
         return self._record.stage == "written"
 
     def _refuse_other_arguments(self) -> None:
-        """They ask for a new restore, which needs its own checks and confirmations."""
+        """Refuses arguments that ask for a new restore during this one."""
         known = self._record.lost
         other_hosts = any(
             n not in known or to not in ("", known[n]) for n, to in self._lost.items()
@@ -160,7 +159,7 @@ class Restore:
             )
 
     def _examine(self, before: tuple[Host, ...]) -> Findings:
-        """Raises unless the restore may go on. `before` has the old addresses."""
+        """Surveys the hosts, and raises unless it may go on. `before`: old addresses."""
         record, continues = self._record, self._record.stage == "chosen"
         findings = Findings({host.name for host in self._surveys})
         for host, survey in self._surveys.items():
@@ -266,7 +265,7 @@ class Restore:
         return groups - {name for name, group in chosen.state.groups.items() if group.data}
 
     def _saved(self) -> list[Source]:
-        """The chosen one first."""
+        """The backups, chosen first."""
         files = self._record.backups(self._site.directory)
         return [Source.of(name, files[name]) for name in sorted(files, key=CHOSEN.__ne__)]
 
@@ -365,7 +364,7 @@ class Restore:
         }
 
     def _write_data(self, host: Host) -> None:
-        """The host's own command refuses the data of a new cluster that has run."""
+        """Restores a host's data, unless its new cluster has already run."""
         create = '[ -e "$0" ] || install -d -o coord -g coord -m 0700 "$0"'  # It decides the owner.
         self._site.connect(host).call("run", "sh", "-c", create, str(self._config.storage.dir))
         files = self._record.backups(self._site.directory)

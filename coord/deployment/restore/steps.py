@@ -16,11 +16,11 @@ FOLLOW_S = 8.0
 
 
 class RestoreRollout(Rollout):
-    """It waits for no service, because a database serves only once an operator has named its
-    primary. The services' steps stay on the hosts' record, so the next deployment checks them."""
+    """A rollout that waits for no service, because a database serves only once an operator names
+    its primary. The services' steps stay on the hosts' record for the next deployment."""
 
     def write_nodes(self, write_data: Callable[[Host], None]) -> None:
-        """The nodes stay disabled, so that no reboot starts one before all have their data."""
+        """Installs the nodes disabled, so that no reboot starts one before all have data."""
         with ThreadPoolExecutor() as pool:
             list(pool.map(self._prepare, self._hosts))
         self._trust_new_authorities()
@@ -38,7 +38,7 @@ class RestoreRollout(Rollout):
             host.finish(step)
 
     def start_services(self, except_groups: Collection[str]) -> None:
-        """A surviving agent is reloaded, because it may need the new addresses."""
+        """Starts the services, and reloads surviving agents for the new addresses."""
         for task in (*self._needed("agent"), *self._stopped("router")):
             step = task.step
             if step.verb == "reload" and not self._owns(step):

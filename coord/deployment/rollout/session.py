@@ -160,7 +160,7 @@ def plan_hosts(
 
 
 def _try_ports_again(site: Site, surveys: dict[Host, Survey], notes: list[str]) -> None:
-    """Until a port is in use, a firewall's refusal looks like the host's own."""
+    """Reports blocked ports that looked like unused ones before the rollout."""
     with suppress(CoordError):  # The rollout may have lost a host.
         connections = {host: site.connect(host) for host in surveys}
         for note in blocked_ports(connections, load(site.directory / CLUSTER_FILE)):
