@@ -270,8 +270,7 @@ class Configuration:
         return self.given.get(SCHEDULER, "OFF" if f"skip-{SCHEDULER}" in self.given else None)
 
     def write_files(self, statements: str = "") -> None:
-        """Writes the files for a start. The server runs `statements` before accepting
-        connections."""
+        """Writes the files for a start. The server runs `statements` before any client."""
         self.save_inherited(self._data, self.inherited())
         own = SET_SCHEDULER.sub("", self.init_statements())
         extra = f"SET sql_mode = DEFAULT;\n{own}" if own else ""
