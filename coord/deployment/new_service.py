@@ -36,7 +36,7 @@ from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
 
 _JOINS_GROUP: Final = re.compile(rb"coord(\.(sync\.)?Member\(|\.\(\*Client\)\.Run\b)")
-"""In Python's source, and in the function names of a Go binary."""
+"""Matches the SDK's use in Python source or a Go binary."""
 _PYTHON_WORD: Final = re.compile(r"\b(python[\d.]*|gunicorn|uvicorn|flask|celery)\b|\.py\b")
 
 

@@ -186,7 +186,7 @@ class ServiceFolder:
         ]
 
     def _agent_files(self, source: AgentFile) -> list[File]:
-        """The agent's file. If that has two parts, they follow, for a recovery of the directory."""
+        """The agent's file, followed by any two parts, for a recovery of the directory."""
         own = self._file(source.own, f"/etc/coord/agents/{self._service.name}.toml")
         if not source.shared:
             return [own]

@@ -39,12 +39,12 @@ def main_file(unit: Unit) -> str:
 
 
 def data_marker(unit: Unit) -> str:
-    """It exists if a database's member has data."""
+    """A path that exists if a member has data."""
     return unit.data and f"{unit.data}/{'PG_VERSION' if unit.database == 'postgres' else 'mysql'}"
 
 
 def state_marker(unit: Unit) -> str:
-    """It exists if an agent has used the state directory."""
+    """A path that exists once an agent has used the directory."""
     return unit.state and f"{unit.state}/{LOCK_FILE}"
 
 

@@ -19,8 +19,8 @@ from coord.wire.conditions import is_served
 def find_former_members(
     deployment: Deployment, surveys: dict[Host, Survey], gate: HealthGate
 ) -> Iterator[MemberName]:
-    """Those that can be removed now. It knows a member by its host's name, which is the id that
-    `service add` gives it, and so leaves alone one that was installed by hand."""
+    """The members that can be removed now. It knows each by its host's name, which `service add`
+    makes its id, and so ignores one that was installed by hand."""
     if not (placements := last_placements(surveys)):
         return
     surveyed = {host.name: survey for host, survey in surveys.items()}
@@ -61,7 +61,7 @@ def _placements(origin: str) -> set[tuple[str, str]]:
 
 
 def _is_current(member: types_pb2.Member) -> bool:
-    """Also true of one that this deployment adds, or that never takes over."""
+    """Whether it is current, is being added, or never takes over."""
     if member.slots or member.nofailover or not member.state:
         return True
     status = member.replication

@@ -79,7 +79,7 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
 
 
 def _kept_data(site: Site, host: Host, name: str, kept: Path) -> Iterator[str]:
-    """The host no longer records that these folders are the service's, so they are only named."""
+    """Names the remaining folders, which the host no longer records as the service's."""
     paths = ServicePaths(name)
     folders = [paths.home]
     with suppress(ConfigError):  # The service may not have run on this host.
@@ -94,7 +94,7 @@ def _kept_data(site: Site, host: Host, name: str, kept: Path) -> Iterator[str]:
 
 
 def _refuse_if_uninstalled(site: Site, surveys: dict[Host, Survey]) -> None:
-    """The nodes' data record which copy of a database is the newest, so neither changes alone."""
+    """Refuses if an uninstalled node's data remain, which record a database's newest copy."""
     storage = parse(read_text(site.load().config_path), Path(CLUSTER_FILE)).storage.dir
     refuse(
         [
