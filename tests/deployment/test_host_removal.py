@@ -16,6 +16,7 @@ from coord.deployment.plan import Action, HostPlan, Step
 from coord.deployment.removal import remove_service
 from coord.deployment.rollout.gate import HealthGate, Status
 from coord.deployment.rollout.host_removal import HostRemoval
+from coord.deployment.rollout.session import _replace_revoked
 from coord.deployment.rollout.strays import left_rules, misplaced_members
 from coord.deployment.survey import Survey
 from tests.support.directories import coordctl, edit
@@ -186,6 +187,25 @@ def test_a_host_stays_if_its_service_could_not_work_without_it(shop):
     assert "commit nothing" in problems(shop)
     edit(shop / "deploy.toml", '"n1", "n3"]', '"n3"]')
     assert "db has no other host" in problems(shop)
+
+
+@pytest.mark.parametrize(("port", "refused"), [("open", True), ("refused", False)])
+def test_a_lost_host_stays_while_its_database_answers(template, port, refused):
+    site = Mock(directory=template, load=lambda: load(template))
+    site.connect().call.return_value = f"db {port}\n"
+    gate = gate_with({"id": "n3", "state": "lost"})
+    assert any(HostRemoval(site, "n3", {})._unstopped_databases(gate)) == refused
+
+
+@pytest.mark.parametrize("state", ["live", "lost"])
+def test_deploy_replaces_a_revoked_name_unless_a_session_depends_on_it(shop, state):
+    (shop / "certs/revoked.txt").write_text("db@n3\n")
+    gate = gate_with({"id": "n3", "state": state})
+    gate.look = Mock()
+    with all_or_nothing() as edits:
+        (note,) = _replace_revoked(Mock(directory=shop, gate=lambda: gate), edits)
+    assert "db@n3 is revoked" in note
+    assert ("db@n3" in rules(shop)) == (state == "live")
 
 
 @pytest.mark.parametrize("recorded", ["n4", ""])

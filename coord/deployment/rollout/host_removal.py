@@ -19,6 +19,7 @@ from coord.deployment.edits import all_or_nothing
 from coord.deployment.layout import AGENT_FILE, DATABASES, DEPLOY_FILE
 from coord.deployment.model import Host, Unit
 from coord.deployment.plan import check_cluster, parse_cluster
+from coord.deployment.ports import OPEN
 from coord.deployment.recovery import recorded_name
 from coord.deployment.removal import UNDEPLOYED
 from coord.deployment.rollout import removal
@@ -29,6 +30,7 @@ from coord.deployment.rollout.site import Site, refuse, select_hosts
 from coord.deployment.survey import CLUSTER_FILE, MemberName, Survey
 from coord.engine.bootstrap import REPLACED_PREFIX
 from coord.errors import CoordError, NotFound, Rejected
+from coord.net.addresses import split_address
 from coord.system import SystemRandomSource
 
 SETTLE_S = 10.0
@@ -127,6 +129,7 @@ class HostRemoval:
             gate.wait(lambda: self._problems(gate), timeout_s=SETTLE_S * gate.timeout_factor)
         except NotHealthy as error:
             refuse([one for one in self._problems(gate) if one] or [error.message])
+        refuse(list(self._unstopped_databases(gate)))
         for group, slot in self._owned(gate):
             request = admin_pb2.SwitchoverRequest(group=group, slot=slot, dry_run=True)
             try:
@@ -174,6 +177,21 @@ class HostRemoval:
                 yield f"{name} cannot be stopped, because {why}, but {heard[0]} runs; switch it off"
         yield from self._data_problems(gate)
 
+    def _unstopped_databases(self, gate: HealthGate) -> Iterator[str]:
+        """A server whose agent is only cut off from the nodes can still confirm commits."""
+        for unit in self._host.units if self._host and not self._survey else ():
+            if not (unit.data and gate.member((unit.group, unit.member)).state):
+                continue
+            words = (unit.group, *map(str, split_address(unit.address)))
+            hosts = (host for host in self._others if host not in self._silent)
+            results = (self._site.connect(host).call("try_ports", *words) for host in hosts)
+            if any(result.split() == [unit.group, OPEN] for result in results):
+                yield (
+                    f"{unit.address} still answers, so {unit.group} may run there; switch "
+                    f"{self._name} off. If that is another machine, first run: coordctl member "
+                    f"remove {unit.group} {unit.member}"
+                )
+
     def _data_problems(self, gate: HealthGate) -> Iterator[str]:
         for group, member in sorted(self._members):
             others = self._remaining(group)
@@ -200,8 +218,8 @@ class HostRemoval:
             notes += [f"{one} was installed by hand, and stays" for one in self._foreign_units()]
         else:
             notes.append(
-                "it does not answer, and must be switched off: a database that is only cut off "
-                "from the nodes can still confirm commits"
+                "coord cannot be stopped there, so its machine must be off: a database that is "
+                "only cut off from the nodes can still confirm commits"
             )
         cluster = [f"remove the member {m} from {g}" for g, m in self._known_members(gate)]
         cluster += [f"remove the node {name}"] * bool(gate.node(name))

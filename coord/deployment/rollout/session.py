@@ -9,7 +9,7 @@ from coord.config.diff import Action
 from coord.deployment import history, identities, package, versions
 from coord.deployment.changes import HostChanges
 from coord.deployment.database_defaults import missing_options
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.git import exposed_secrets
 from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE, REPLACING_FILE
 from coord.deployment.model import Host
@@ -49,13 +49,7 @@ def deploy_hosts(
     with console.progress_only(), ExitStack() as stack:
         checks = stack.enter_context(ExitStack())
         edits = checks.enter_context(all_or_nothing())  # A refusal below undoes them.
-        reused = identities.reused(site.directory)
-        notes = identities.replace_identities(edits, site.directory, reused)
-        notes += [
-            f"{one} is revoked, so its rule and certificate get a new name"
-            for one in reused
-            if one not in identities.in_use(site.directory)
-        ]
+        notes = _replace_revoked(site, edits)
         surveys, changes = plan_hosts(site, names, wheels or {})
         if not force:
             refuse_to_undo(site, surveys, changes)
@@ -157,6 +151,25 @@ def plan_hosts(
             "without a prompt: use ssh-agent or ssh's ControlMaster, or open the nodes' gRPC port"
         )
     return surveys, changes
+
+
+def _replace_revoked(site: Site, edits: Edits) -> list[str]:
+    """Gives new identities to the hosts that were added under revoked ones. Returns notes."""
+    if not (reused := identities.reused(site.directory)):
+        return []
+    with closing(site.gate()) as gate:
+        gate.look()
+        live = [one for one in reused if gate.session((one.service, one.host))]
+    others = [one for one in reused if one not in live]
+    notes = identities.replace_identities(edits, site.directory, others)
+    kept = identities.in_use(site.directory)
+    notes += [f"{one} is revoked, and gets a new name" for one in others if one not in kept]
+    # A live member would lose its session together with its rule.
+    return notes + [
+        f"{one} is revoked, but in use, so an earlier machine can join too; add an access rule and "
+        f"a certificate whose name ends in a higher @NUMBER, and deploy again"
+        for one in live
+    ]
 
 
 def _try_ports_again(site: Site, surveys: dict[Host, Survey], notes: list[str]) -> None:
