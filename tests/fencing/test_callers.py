@@ -18,6 +18,7 @@ from coord.fencing.callers import Caller
 from coord.fencing.rpc import TermInterceptor, ThreadTermInterceptor
 from coord.fencing.terms import headers
 from coord.fencing.web import TermMiddleware, WsgiTermMiddleware, _disconnect
+from coord.system.threads import NoThread
 
 SCOPE = {
     "type": "http",
@@ -207,10 +208,11 @@ def test_a_hidden_or_closed_socket_is_left_alone(error):
     fileno.assert_called_once()
 
 
-def test_all_waits_share_one_thread_and_none_delays_the_exit(fences, caller, monkeypatch):
-    monkeypatch.setattr(callers, "threading", Mock(Thread=(thread := Mock())))
+def test_all_waits_share_one_thread_that_outlasts_a_shortage(fences, caller, monkeypatch):
+    start = Mock(side_effect=[None, NoThread, None, None])
+    monkeypatch.setattr(callers, "start_thread", start)
     watcher, fences.checks = callers._Watcher(), inf
     with watcher.watching(caller, 0, "first"), watcher.watching(caller, 0, "second"):
-        thread.call_args.kwargs["target"]()
-    started = [(one.kwargs["target"], one.kwargs["daemon"]) for one in thread.call_args_list]
-    assert started == [(watcher._run, True), ("first", True), ("second", True)]
+        start.call_args.args[0]()
+    started = [one.args[0] for one in start.call_args_list]
+    assert started == [watcher._run, "first", "second", "first"]
