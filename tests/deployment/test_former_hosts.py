@@ -84,10 +84,7 @@ def test_a_running_host_hands_over_and_leaves_despite_interruptions(site, monkey
     site.run(f"remove-host {name}", 1)
     assert (site.directory / "cluster.toml").read_text() == before
     assert site.run("role job") == name
-    breaks, call = (
-        [f"stop {AGENT}", "stop coordd", f"forget {AGENT}", "uninstall", "place"],
-        Connection.call,
-    )
+    breaks, call = [f"stop {AGENT}", "stop coordd", "uninstall", "place"], Connection.call
 
     def call_and_break(connection, *arguments, **options):
         output = call(connection, *arguments, **options)

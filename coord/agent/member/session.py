@@ -123,7 +123,8 @@ class GroupSession:
             except FATAL_JOIN_ERRORS:
                 raise
             except CoordError as error:
-                refused = not isinstance(error, Unavailable)
+                # A replaced machine's standby would confirm commits under its successor's name.
+                refused = not isinstance(error, Unavailable) or "denied_by" in error.facts
                 is_late = self._now() - began_ms >= BOOT_MS
                 level = logging.ERROR if refused or is_late else logging.WARNING
                 if (self.join_error, logged_level) != (error.message, level):

@@ -164,10 +164,12 @@ class Joiner:
             raise closed_error(f"{self._group}/{self._member}")
         if not answered:
             tried = ", ".join(self._pool.endpoints)
+            denied = {"denied_by": name} if (name := self._refusals.denied_by()) else {}
             raise self._refusals.prevailing() or Unavailable(
                 f"no node confirmed a session for member '{self._member}' of group '{self._group}' "
                 f"within {timeout_ms} ms (tried {tried}; last: {self._last_error}); are more than "
-                f"half of the nodes running? `coordctl status` also tells if they wait for disks"
+                f"half of the nodes running? `coordctl status` also tells if they wait for disks",
+                **denied,
             )
 
     def request_session(self) -> None:

@@ -64,6 +64,11 @@ class Refusals:
         has_waited = now >= self._since_ms + scaled(self._wait_ms)
         return refusal if endpoints.issubset(self._tried if has_waited else self._refused) else None
 
+    def denied_by(self) -> str:
+        """One of the endpoints whose access rules refuse the caller, or an empty string."""
+        refused = self._refused.items()
+        return next((name for name, (error, _) in refused if isinstance(error, ACCESS_ERRORS)), "")
+
     def prevailing(self) -> CoordError | None:
         """A refusal, if at least half of the endpoints have given one."""
         endpoints = list(self._pool.endpoints)
