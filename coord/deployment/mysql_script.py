@@ -60,7 +60,7 @@ def _rest(opener: bytes, *, escapes: bool) -> re.Pattern[bytes]:
 
 @lru_cache(16)
 def _tokens(delimiter: bytes, kind: str, *, escapes: bool) -> re.Pattern[bytes]:
-    """Matches a part of a statement. For speed, `text` includes whole strings. Python 3.11.2 gets
+    """Matches a part of a statement. For speed, a part can hold many strings. Python 3.11.2 gets
     possessive groups wrong."""
     end, quotes = re.escape(delimiter), (b"'", b'"', b"`")
     strings = b"|".join(
@@ -72,7 +72,8 @@ def _tokens(delimiter: bytes, kind: str, *, escapes: bool) -> re.Pattern[bytes]:
     dollars = rb"|(?<![\w$])\$\w*\$" if kind == "mysql" else b""
     return re.compile(
         rb"(?P<command>\\[!.CPRThru?])(?:(?!%s|\*/).)*|(?P<end>%s|\\[Ggc])|(?P<short>\\[^N])"
-        rb"""|(?:#|--(?!\S)).*|(?:[^-'"`\\/#$%s]++|%s){1,999}|(?P<open>['"`]|/\*(?!M?!)%s)|\\?."""
+        rb"""|(?:#|--(?!\S)).*|(?:[^-'"`\\/#$%s]++|-(?=\d)|%s){1,999}"""
+        rb"""|(?P<open>['"`]|/\*(?!M?!)%s)|\\?."""
         % (end, end, re.escape(delimiter[:1]), strings, dollars)
     )
 
