@@ -44,7 +44,7 @@ def test_a_clone_ends_when_its_source_is_lost(make_cluster):
         if cluster.database == "mariadb":
             wait_for(lambda: "Waiting for" in str(a.sql("SHOW PROCESSLIST")))
         else:
-            wait_for(lambda: list(b.home.glob("*/tmp/recipient")))
+            wait_for(lambda: "MySQL Server - start" in b.log())  # The one that asks for the clone.
         for pid in (a.process.pid, *children(a), server):
             os.kill(pid, signal.SIGSTOP)
         time.sleep(login.LOST_S + 5)
@@ -52,7 +52,9 @@ def test_a_clone_ends_when_its_source_is_lost(make_cluster):
         for link in Path(f"/proc/{server}/fd").iterdir():  # Also the one that listens.
             with suppress(OSError):
                 ClientSocket(server, int(link.name), link.stat().st_ino).drop_input(on=True)
-        wait_for(lambda: "cloning failed" in b.log(), timeout=30)
+        if cluster.database == "mysql":  # Connections that it has not accepted yet still answer.
+            os.kill(server, signal.SIGCONT)
+        wait_for(lambda: "cloning failed" in b.log(), timeout=2 * login.LOST_S)
 
 
 def children(host):

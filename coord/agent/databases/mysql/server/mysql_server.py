@@ -50,31 +50,35 @@ class MysqlProvisioner(Provisioner):
         return (str(settings.server), defaults, "--initialize-insecure", f"--datadir={target}")
 
     async def _copy(self, staging: Staging, source: str) -> None:
+        tasks = [
+            asyncio.create_task(self._run_plugin(staging, source)),
+            asyncio.create_task(self._watch(source)),
+        ]
+        try:
+            await next(asyncio.as_completed(tasks))
+        finally:
+            for task in tasks:
+                task.cancel()
+            # Until then, a temporary server may write to the staging directory.
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _run_plugin(self, staging: Staging, source: str) -> None:
         """Only a running server can request a clone, so an empty one is started for it."""
         await self._refuse_other_engines(source)
         recipient = staging.scratch / "recipient"
         await self._initialize(staging, recipient)
         async with self._temporary_server(staging, recipient, "--skip-log-bin") as socket:
-            cloning = asyncio.create_task(self._try_clones(staging, socket, source))
-            watching = asyncio.create_task(self._watch(source))
-            try:
-                await next(asyncio.as_completed((cloning, watching)))
-            finally:
-                cloning.cancel()
-                watching.cancel()
+            for attempts_left in reversed(range(CLONE_ATTEMPTS)):
+                try:
+                    await self._clone_instance(staging, socket, source)
+                    break
+                except Unavailable as error:
+                    if not attempts_left or error_number(error) not in DONOR_ERRORS:
+                        raise
+                    log.warning("the clone failed and is retried: %s", error.message)
+                await asyncio.sleep(RETRY_S)
         await self._refuse_other_engines(source)  # A table may have got its first rows meanwhile.
         write_private(staging.data / Flag.BEHIND, "", self._settings)
-
-    async def _try_clones(self, staging: Staging, socket: str, source: str) -> None:
-        for attempts_left in reversed(range(CLONE_ATTEMPTS)):
-            try:
-                await self._clone_instance(staging, socket, source)
-                return
-            except Unavailable as error:
-                if not attempts_left or error_number(error) not in DONOR_ERRORS:
-                    raise
-                log.warning("the clone failed and is retried: %s", error.message)
-            await asyncio.sleep(RETRY_S)
 
     async def _watch(self, source: str) -> NoReturn:
         """Raise once the source cannot be reached. The plugin would try to resume for minutes. A
