@@ -3,6 +3,7 @@
 import pytest
 from psycopg.conninfo import conninfo_to_dict
 
+from tests.support.databases.service_commands import service_database
 from tools.harness.databases import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres")]
@@ -86,3 +87,15 @@ def test_the_examination_and_the_standbys_follow_the_users_values(cluster):
     a.sql("ALTER SYSTEM RESET ALL", "SELECT pg_reload_conf()")
     wait_for(lambda: not cluster.warning("setting_differs"))
     wait_for(lambda: "wal_sender_timeout=10s" in streaming_options(b))
+
+
+@pytest.mark.matrix
+def test_the_service_commands_log_in_whatever_the_defaults(cluster):
+    """PG_BIN should also name PostgreSQL 13, which lacks some of the settings."""
+    a = cluster.a
+    cluster.bootstrap(a)
+    use_awkward_defaults(cluster, a)
+    database = service_database(a, "postgres")
+    assert database.is_primary()
+    database.execute("INSERT INTO shop.t SELECT 1 FROM pg_sleep(0.5)")
+    assert a.count() == 1
