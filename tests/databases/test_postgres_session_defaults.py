@@ -93,9 +93,10 @@ def test_the_examination_and_the_standbys_follow_the_users_values(cluster):
 def test_the_service_commands_log_in_whatever_the_defaults(cluster):
     """PG_BIN should also name PostgreSQL 13, which lacks some of the settings."""
     a = cluster.a
+    a.options.append(f"unix_socket_directories={a.home}")
     cluster.bootstrap(a)
     use_awkward_defaults(cluster, a)
     database = service_database(a, "postgres")
-    assert database.is_primary()
     database.execute("INSERT INTO shop.t SELECT 1 FROM pg_sleep(0.5)")
+    assert database.is_primary()
     assert a.count() == 1

@@ -112,7 +112,8 @@ class Rewinder:
 
     async def _pg_rewind(self, primary: str, restore_command: str, *, expendable: bool) -> None:
         directory, settings = self._directory, self._server.settings
-        options = program_options(await directory.in_thread(lambda: data_version(self._data)) or 0)
+        version = await directory.in_thread(lambda: data_version(self._data) or 0)
+        options = program_options(version)
         source = self._server.conninfo(primary, password="", dbname="postgres", options=options)
         argv = [self._tools.path("pg_rewind"), "--no-ensure-shutdown", "--no-sync"]
         target = await directory.check_out(expendable=expendable)
