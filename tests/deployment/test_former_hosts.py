@@ -50,11 +50,11 @@ class Site:
         address.unlink()
         return lambda: address.write_text(holder)
 
-    def assert_stays_out(self, machine):
+    def assert_stays_out(self, machine, reason=REFUSED):
         log = self.hosts.path(machine, f"/run/units/{AGENT}.log")
         log.write_text("")
         self.hosts.systemctl(machine, "restart", AGENT)
-        wait_for(lambda: REFUSED in log.read_text())
+        wait_for(lambda: reason in log.read_text())
 
 
 @pytest.fixture
@@ -142,7 +142,8 @@ def test_the_lost_machines_of_a_restore_stay_out(site):
     wait_for(lambda: site.run(line, typed="n2 n3"), ignoring=AssertionError)
     wait_for(lambda: site.members().get("n3") == "live")
     site.hosts.systemctl("new-n3", "stop", AGENT)
-    site.assert_stays_out("n3")
+    site.assert_stays_out("n3", "does not belong to the cluster")
+    assert site.members().get("n3") != "live"
 
 
 def test_a_running_primary_gets_a_new_identity_by_a_switchover(site):

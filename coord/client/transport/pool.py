@@ -99,6 +99,9 @@ class ChannelPool:
         self._opened_with: tuple[grpc.ChannelCredentials | None, float] = (None, 1.0)
         """The credentials and the timeout factor of `_channels`."""
         self._retired: set[grpc.aio.Channel] = set()
+        self.denied_survey: set[str] = set()
+        """The endpoints whose access rules have refused a survey. A restored cluster's nodes refuse
+        this client's other calls as those of another cluster, before they look at the rules."""
         self._surveyed: set[str] = set()
         """Endpoints whose channels were opened for a survey."""
         self._discarded: set[str] = set()
@@ -381,7 +384,13 @@ class ChannelPool:
         own, metadata = self.cluster.identity or self.cluster.expected, self._credentials.metadata
         if endpoint not in self._channels:
             self._surveyed.add(endpoint)
-        return await ask_node(self.channel(endpoint), metadata, own, self._survey_timeout_s)
+        try:
+            answer = await ask_node(self.channel(endpoint), metadata, own, self._survey_timeout_s)
+        except ACCESS_ERRORS:
+            self.denied_survey.add(endpoint)
+            raise
+        self.denied_survey.discard(endpoint)
+        return answer
 
     def _close_surveyed(self) -> None:
         """Of the connections that surveys have opened, keeps those that calls use or will use."""

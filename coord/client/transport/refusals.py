@@ -67,7 +67,8 @@ class Refusals:
     def denied_by(self) -> str:
         """One of the endpoints whose access rules refuse the caller, or an empty string."""
         refused = self._refused.items()
-        return next((name for name, (error, _) in refused if isinstance(error, ACCESS_ERRORS)), "")
+        names = (name for name, (error, _) in refused if isinstance(error, ACCESS_ERRORS))
+        return min((*names, *self._pool.denied_survey), default="")
 
     def prevailing(self) -> CoordError | None:
         """A refusal, if at least half of the endpoints have given one."""
