@@ -191,7 +191,9 @@ def wait_for_children_in_pool() -> None:
         return
 
     class Watcher(asyncio.ThreadedChildWatcher):
-        def add_child_handler(self, pid: int, callback: Callable[..., object], *args: Any) -> None:
+        def add_child_handler(
+            self, pid: int, callback: Callable[[int, int, *Arguments], object], *args: *Arguments
+        ) -> None:
             ended = asyncio.get_running_loop().run_in_executor(background, _exit_code, pid)
             ended.add_done_callback(lambda _: callback(pid, ended.result(), *args))
 

@@ -107,7 +107,7 @@ class LastingThread:
             return True
         pid = os.getpid()
         try:
-            function = partial(self._target)
+            function: Callable[[], object] = partial(self._target)
             # The callback is written in C, so a thread without memory can still run it.
             reference = weakref.ref(function, partial(self._functions.pop, pid))
             if self._functions.setdefault(pid, reference) is reference:
