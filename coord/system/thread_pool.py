@@ -182,7 +182,8 @@ background: Final = ThreadPool(BACKGROUND_THREADS_MAX, "coord-calls", delays_exi
 
 
 async def in_background(function: Callable[[*Arguments], Result], *arguments: *Arguments) -> Result:
-    return await asyncio.wrap_future(background.submit(function, *arguments))
+    """Calls the function in a thread of `background`. The simulator's loop calls it itself."""
+    return await asyncio.get_running_loop().run_in_executor(background, function, *arguments)
 
 
 def wait_for_children_in_pool() -> None:
