@@ -56,7 +56,7 @@ def messages(kind: Descriptor) -> st.SearchStrategy[Message]:
 def _values(field: FieldDescriptor) -> st.SearchStrategy[Any]:
     kind = field.message_type
     if kind is not None and kind.GetOptions().map_entry:
-        return st.dictionaries(NAMES, _values(kind.fields_by_name["value"]), max_size=2)
+        return st.dictionaries(*map(_values, kind.fields), max_size=2)
     if kind is not None:
         one = st.deferred(lambda: messages(kind))
     elif field.type == FieldDescriptor.TYPE_BYTES:
