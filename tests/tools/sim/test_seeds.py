@@ -2,6 +2,7 @@
 
 import pytest
 
+from tools.sim.campaign import Campaign
 from tools.sim.env.rng import SimRandomSource
 from tools.sim.options import draw_brief_outages
 from tools.sim.runner import Simulation
@@ -21,3 +22,7 @@ def test_brief_node_outages_expire_no_session() -> None:
     result = Simulation("1", draw_brief_outages(1.0, SimRandomSource("1"))).run()
     assert not result.failed
     assert result.faults > 10
+
+
+def test_a_member_that_failed_to_serve_may_lose_to_a_lower_priority() -> None:
+    assert Campaign().run("20270104003").violations == []
