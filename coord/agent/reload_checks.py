@@ -6,6 +6,7 @@ on.
 """
 
 import _thread
+import errno
 import mmap
 import os
 import resource
@@ -35,9 +36,15 @@ def check_reload(config: AgentConfig) -> None:
     with _refusing("cannot inspect the running agent"):
         if (running := _running_agent()) is None:
             return
+    # Only routers and databases cannot go on without writing their files.
+    needs_space = bool(config.routers) or any(member.database for member in config.members)
     for directory in {config.state, *(member.state for member in config.members)}:
         with _refusing(f"cannot write in {directory}"):
-            _try_writing(directory)
+            try:
+                _try_writing(directory)
+            except OSError as error:
+                if needs_space or error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                    raise
     with _refusing(f"cannot listen on {config.socket}"):
         _try_listening(config.socket, running)
     with _refusing("cannot start a process"):
@@ -73,7 +80,8 @@ def _running_agent() -> int | None:
 
 def _try_writing(directory: Path) -> None:
     existing = next(path for path in (directory, *directory.parents) if path.exists())
-    with tempfile.TemporaryFile(buffering=0, dir=existing) as file:
+    # Some file systems refuse a write to a file without a name.
+    with tempfile.NamedTemporaryFile(buffering=0, prefix=".", dir=existing) as file:
         file.write(b"\0")
 
 

@@ -135,7 +135,8 @@ async def test_a_program_survives_a_reload_and_a_crash_with_an_unwritable_state(
 
         with pytest.raises(OSError, match="No space"):
             (disk / "large").write_bytes(bytes(2 << 20))
-        await assert_refused(agent, before, "No space left on device")
+        await assert_reloads(agent, before)
+        before = await agent.until(role="primary")
         (disk / "large").unlink()
 
         # A file system with open files cannot be remounted read-only, but it can be covered.
