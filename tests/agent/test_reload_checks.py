@@ -45,6 +45,7 @@ async def assert_reloads(agent, before):
 
     agent.process.send_signal(signal.SIGHUP)
     after = await eventually(replaced)
+    await eventually(lambda: "taking over" in agent.log())  # The log may lag behind the status.
     assert (after["pid"], after["term"]) == (before["pid"], before["term"])
 
 
@@ -143,7 +144,9 @@ async def test_a_program_survives_a_reload_and_a_crash_with_an_unwritable_state(
         await run_beside(process, "mount", "--bind", "-o", "ro", state, state)
         await assert_refused(agent, before, "Read-only file system")
         kill(before["agent"])
-        await eventually(lambda: "taking over" in agent.log() or process.returncode is not None)
+        await eventually(
+            lambda: agent.log().count("taking over") > 1 or process.returncode is not None
+        )
         assert is_alive(before["pid"])
         await run_beside(process, "umount", "--lazy", state)
         after = await agent.until(role="primary")
