@@ -9,16 +9,17 @@ from coord.errors import ConfigError
 from tools.bench.cases.all import prepare, run_part
 from tools.bench.programs import ROOT
 from tools.bench.publish.pages import BLOCK, PAGE, add_published, fill_blocks, render
-from tools.bench.publish.parts import PARTS, Part, load_records, save_record
-from tools.bench.publish.tables import TABLES
+from tools.bench.publish.parts import Part, load_records, save_record
+from tools.bench.publish.tables import TABLES, find_parts, find_versions
 from tools.bench.systems.etcd import install
 
 pytestmark = pytest.mark.slow
 
 
-def make_record(results, *, quick=False, etcd="3.5.16"):
+def make_record(results, *, quick=False, etcd="3.5.16", coord="1.0.0"):
     context = {"date": "2026-01-01", "commit": "abc", "machine": "two cores", "quick": quick}
-    run = {"command": "idle", "took_s": 1, "cpu_busy_percent": 5, "versions": {"etcd": etcd}}
+    versions = {"coord": coord, "etcd": etcd}
+    run = {"command": "idle", "took_s": 1, "cpu_busy_percent": 5, "versions": versions}
     return context | run | {"results": results}
 
 
@@ -74,13 +75,30 @@ def test_the_readme_shows_the_published_results():
     assert "not measured" not in readme
 
 
-def test_the_published_times_are_of_one_release_on_one_machine():
+def test_the_readme_names_the_versions_of_its_tables():
+    records, readme = add_published({}), (ROOT / "README.md").read_text()
+    for table in BLOCK.findall(readme):
+        [version] = find_versions(table, records)
+        assert f"coord {version}" in BLOCK.sub("", readme)
+
+
+def test_the_page_shows_the_published_results_and_each_table_is_of_one_machine(checkout, tmp_path):
     records = json.loads((ROOT / PAGE).with_suffix(".json").read_text())
-    assert list(records) == list(PARTS)
-    [(version, _)] = {(one["versions"]["coord"], one["machine"]) for one in records.values()}
-    for page in (PAGE, "README.md"):
-        prose = BLOCK.sub("", (ROOT / page).read_text())
-        assert f"coord {version}" in prose
+    assert records == add_published({})
+    assert render(records, tmp_path, checkout).read_text() == (ROOT / PAGE).read_text()
+    for table in TABLES.keys() - {"setup"}:
+        assert len({records[part]["machine"] for part in find_parts(table, records)}) <= 1, table
+
+
+def test_each_table_names_its_own_version(checkout, tmp_path):
+    records = {
+        "idle": make_record({"cpu_percent": 2.5, "rss_mb": 71}, coord="1.1.0"),
+        "overload": make_record({"rounds": 7}),
+    }
+    text = render(records, tmp_path, checkout).read_text()
+    assert "| 71 MB |\n\nMeasured with coord 1.1.0.\n" in text
+    assert "`RESOURCE_EXHAUSTED` | not measured |\n\nMeasured with coord 1.0.0.\n" in text
+    assert text.count("Measured with") == 2
 
 
 def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tmp_path):

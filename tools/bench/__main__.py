@@ -31,6 +31,7 @@ OPTIONS = (
     "rounds",
     "out",
     "only",
+    "release",
 )
 """Options that are passed to the benchmarks whose `measure` has a parameter of that name."""
 
@@ -101,6 +102,12 @@ def main() -> None:
         help="for the failover benchmarks: lease, heartbeat interval, and minimum and maximum "
         "election timeout, such as 300,75,100,130",
     )
+    options.add_argument(
+        "--release",
+        metavar="COMMIT",
+        help="an earlier release that takes turns with the checkout in `cost`, `compare` "
+        "and `starved`",
+    )
     options.add_argument("--minutes", type=float, help="duration of `soak`")
     options.add_argument(
         "--members", type=int, help="number of members in the benchmarks with a load"
@@ -131,8 +138,8 @@ def main() -> None:
     options.add_argument(
         "--seconds",
         type=float,
-        help="duration of `members`, `overload`, `starved`, `outage` and each step of `locks`; "
-        "when `failovers` and `postgres` stop killing",
+        help="duration of `members`, `cost`, `overload`, `starved`, `outage` and each step of "
+        "`locks`; when `failovers` and `postgres` stop killing",
     )
     options.add_argument("--rounds", type=int, help="number of kills or other repetitions")
     options.add_argument("--out", type=Path, metavar="DIR", help="where `all` keeps its results")
@@ -141,7 +148,8 @@ def main() -> None:
         metavar="PARTS",
         help="the parts of `all` to run, separated by commas; `none` only installs and renders. "
         "For `recovery`: the faults, as named in its JSON, and `stalled`. "
-        "For `starved`: percentages of the steady load. "
+        "For `cost`: numbers of members, and `postgres`. "
+        "For `starved`: quotas in % of a core. "
         "For `availability`: its systems and events. "
         "For `callers`: its services and events, and `throughput`. For `pools`: its databases",
     )

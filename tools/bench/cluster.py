@@ -37,6 +37,7 @@ class MemberProcess:
     name: str
     process: asyncio.subprocess.Process
     changes: list[RoleChange] = field(default_factory=list)
+    _lease_ends_s: asyncio.Queue[float] = field(default_factory=asyncio.Queue)
 
     @property
     def primary(self) -> bool:
@@ -52,7 +53,15 @@ class MemberProcess:
     async def read_changes(self) -> None:
         assert self.process.stdout is not None
         async for line in self.process.stdout:
-            self.changes.append(RoleChange(**json.loads(line)))
+            if "lease_end_s" in (printed := json.loads(line)):
+                self._lease_ends_s.put_nowait(printed["lease_end_s"])
+            else:
+                self.changes.append(RoleChange(**printed))
+
+    async def ask_lease_end_s(self) -> float:
+        """When the lease of one of coord's members ends, unless it is renewed."""
+        self.process.send_signal(signal.SIGUSR1)
+        return await self._lease_ends_s.get()
 
 
 class MemberGroup:

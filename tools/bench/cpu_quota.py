@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+from coord.daemon.local import LocalCluster
+
 PERIOD_S = 0.1
 """That of Linux's CPU quotas."""
 CHECK_S = 0.002
@@ -22,6 +24,10 @@ def on_cores(chosen: set[int]) -> Iterator[None]:
         yield
     finally:
         os.sched_setaffinity(0, cores)
+
+
+def node_pids(cluster: LocalCluster) -> list[int]:
+    return [node.process.pid for node in cluster.running if node.process]
 
 
 def cpu_s(pids: Sequence[int]) -> float:

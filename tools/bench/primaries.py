@@ -1,4 +1,4 @@
-"""Many members of coord or etcd, and the roles that they lose, for `recovery` and `starved`."""
+"""Many members of coord or etcd, and the roles that they lose."""
 
 import asyncio
 import json
@@ -79,13 +79,13 @@ class SdkMembers:
         """How many groups have kept their primary since then, when all had one."""
         return self.groups - sum(lost_s >= since_s for lost_s in self._lost_s.values())
 
-    async def start(self, count: int) -> None:
+    async def start(self, count: int, per_s: int = JOINING_PER_S) -> None:
         self.count = count
         names = (f"group-{number}" for number in range(self.groups))
         await self._cluster.create_groups(names, self._lease_ms)
         for number in range(self._processes):
-            await self._start_process(number)
-        await asyncio.sleep(count / JOINING_PER_S)
+            await self._start_process(number, per_s)
+        await asyncio.sleep(count / per_s)
         await self.settle()
 
     async def time_recovery(self) -> float:
@@ -120,11 +120,11 @@ class SdkMembers:
                 raise NotSettled(f"{self.count} members have only these connections: {counts}")
             await asyncio.sleep(1)
 
-    async def _start_process(self, first: int) -> None:
+    async def _start_process(self, first: int, per_s: int) -> None:
         log = self._cluster.folder / f"members-{first}.log"
         process = await spawn(
             *build_command(COORD, "recovery_members"),
-            *map(str, (first, self.count, self._processes, self._group_size, JOINING_PER_S)),
+            *map(str, (first, self.count, self._processes, self._group_size, per_s)),
             *["independent"] * self._independent,
             log=log,
             pipe=True,
@@ -173,13 +173,17 @@ class EtcdMembers:
     async def reconnect(self) -> None:
         """Each has one connection, without which it would have no lease."""
 
-    async def start(self, count: int) -> None:
+    async def start(self, count: int, per_s: int = 0) -> None:
+        """By default, they join as fast as in the benchmark `members`."""
         self.count = count
         plan, first = Plan(count, count, 0, self._lease_ms), self._started
         self._started += count
-        reports = await start_generators(self._cluster, plan, "etcd", self._generators, first)
+        joining_s = count / per_s if per_s else plan.joining_s
+        reports = await start_generators(
+            self._cluster, plan, "etcd", self._generators, first, joining_s
+        )
         self._reports.append(reports)
-        end_s = time.monotonic() + SETTLE_S + plan.joining_s
+        end_s = time.monotonic() + SETTLE_S + joining_s
         while (joined := reports.held.total() + reports.lost.total()) < count:
             if time.monotonic() > end_s:
                 raise NotSettled(f"only {joined} of {count} members have joined")

@@ -175,10 +175,15 @@ async def _measure_system(cluster: LocalCluster, plan: Plan, name: str) -> dict[
 
 
 async def start_generators(
-    cluster: LocalCluster, plan: Plan, system: str, stack: AsyncExitStack, offset: int = 0
+    cluster: LocalCluster,
+    plan: Plan,
+    system: str,
+    stack: AsyncExitStack,
+    offset: int = 0,
+    joining_s: float = 0,
 ) -> Reports:
     """Start as many generator processes as the plan needs, without waiting for members to join.
-    They are numbered from `offset`."""
+    They are numbered from `offset`. `joining_s` replaces the plan's."""
     reports = Reports()
     processes = ceil(plan.streams / STREAMS_PER_PROCESS)
     for number in range(processes):
@@ -186,7 +191,7 @@ async def start_generators(
         generator = await spawn(
             *build_command(system, "sessions"),
             *(str(offset + first), str(last - first), str(ceil(plan.streams / processes))),
-            *(str(plan.joining_s), str(plan.lease_ms / 1000)),
+            *(str(joining_s or plan.joining_s), str(plan.lease_ms / 1000)),
             log=cluster.folder / f"sessions-{number}.log",
             pipe=True,
             endpoints=cluster.endpoints,

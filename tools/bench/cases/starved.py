@@ -1,25 +1,29 @@
-"""Roles lost while the nodes are short of CPU, and what `coordctl status` says meanwhile.
+"""The smallest quota of CPU time with which the nodes lose no role, and what `status` says.
 
 The nodes have one core, and 300 independent members (--members) the others. Each group has a
-primary and two standbys. For 30 s (--seconds), the nodes get only 70 % of the CPU time that they
-steadily use, and then 45 % (--only), three times each (--rounds). A new cluster then gets the
-lowest of these quotas at the shortest lease that `status` named under it.
+primary and two standbys. Each trial limits the nodes to a fixed quota for 30 s (--seconds). A quota
+holds if no role is lost in two trials (--rounds). --only names the quotas in place of the search.
+With --release, that release is measured first. A new cluster of the checkout then gets its lowest
+quota at the shortest lease that `status` named under it.
 """
 
 import asyncio
 import os
 import re
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from itertools import islice
+from math import inf, log, sqrt
 from subprocess import PIPE, STDOUT
 from typing import Any, NamedTuple
 
 from coord.config.durations import parse_duration_ms
 from coord.errors import ConfigError
-from tools.bench.cpu_quota import cpu_s, limited, on_cores
+from tools.bench.cpu_quota import cpu_s, limited, node_pids, on_cores
 from tools.bench.primaries import NotSettled, SdkMembers
-from tools.bench.report import format_number, format_rows, print_progress
+from tools.bench.releases import unpack_releases
+from tools.bench.report import Row, format_comparison, format_number, format_rows, print_progress
 from tools.bench.systems.registry import SecureCoord, configure_defaults
 from tools.harness.processes import COORDCTL
 
@@ -29,16 +33,23 @@ STEADY_S = 6
 STATUS_CALLS = 2
 """They divide the shortage into equal parts."""
 ADVICE = re.compile(r"a\s+lease\s+of\s+(\S+)\s+would\s+hold")
-ROWS = {
-    "quota_percent": "the nodes' quota, in % of a core",
-    "members_percent": "the members' load, in % of a core",
-    "primaries_lost": "groups whose primary lost its role",
-    "primaries_at_end": "groups with a primary at the end of the shortage",
-    "recover_s": "seconds from then until all have one",
+QUOTAS = tuple(round(10 ** (step / 20), 1) for step in range(41))
+"""From 1 to 100 % of a core, each 12 % above the last."""
+FIRST_SHARE = 0.7
+"""The search begins with the quota that is nearest to this share of the steady load."""
+TRIALS_MAX = 9
+"""For one release, with two rounds."""
+COLUMNS = {
+    "primaries_lost": "groups that lost their primary",
+    "primaries_at_end": "groups with one at the end",
+    "recover_s": "seconds until all have one",
+    "members_percent": "members' load, %",
     "status_answers": f"answers to {STATUS_CALLS} calls of `status`",
-    "status_max_s": "seconds that the slower call took",
-    "advised_lease_s": "shortest lease that it named, in seconds",
+    "status_max_s": "slower call, s",
+    "advised_lease_s": "shortest lease that it named, s",
 }
+Trials = dict[float, list[dict[str, Any]]]
+"""The results of `run_shortage`, by quota in % of a core."""
 
 
 class Status(NamedTuple):
@@ -53,28 +64,79 @@ async def measure(
     lease_ms: int = 3000,
     seconds: float = 30,
     rounds: int = 0,
-    only: str = "70,45",
+    only: str = "",
+    release: str = "",
 ) -> dict[str, object]:
-    if not re.fullmatch(r"[1-9]\d*(,[1-9]\d*)*", only):
-        raise ConfigError("--only takes percentages of the steady load, such as 70,45")
+    if only and not all(re.fullmatch(r"[1-9]\d*(\.\d+)?", one) for one in only.split(",")):
+        raise ConfigError("--only takes quotas in % of a core, such as 20,12.5")
     if len(os.sched_getaffinity(0)) < 2:
         raise ConfigError("the nodes need a core of their own: use a machine with at least two")
-    rounds = rounds or (1 if quick else 3)
+    rounds = rounds or (1 if quick else 2)
+    given = sorted(map(float, only.split(",")), reverse=True) if only else []
     series: list[dict[str, Any]] = []
+    summaries = {}
+
+    def add_series(trials: Trials, lease_ms: int) -> None:
+        for quota, runs in sorted(trials.items(), reverse=True):
+            setting = {"release": one.name, "percent": round(100 * quota / steady)}
+            series.append(setting | {"lease_ms": lease_ms, "runs": runs})
+
+    with unpack_releases(release) as releases:
+        for one in releases:
+            with one.selected():
+                steady, trials = await run_trials(members, lease_ms, seconds, rounds, given)
+            add_series(trials, lease_ms)
+            summaries[one.name] = {
+                "steady_percent": steady,
+                "smallest_quota_percent": find_smallest_holding(trials, rounds),
+            }
+    lowest = min(trials)
+    if advised := [run["advised_lease_s"] for run in trials[lowest] if run["advised_lease_s"]]:
+        lease_ms = round(1000 * min(advised))
+        async with start(members, lease_ms) as (cluster, sdk):
+            run = await run_shortage(cluster, sdk, lowest / 100, 2 * seconds)
+            add_series({lowest: [run]}, lease_ms)
+    return {"members": members, "steady_percent": steady, "releases": summaries, "series": series}
+
+
+async def run_trials(
+    members: int, lease_ms: int, seconds: float, rounds: int, given: Sequence[float]
+) -> tuple[float, Trials]:
+    """Return the steady load in % of a core, and the trials of the given quotas or of a search."""
+    trials: Trials = {}
     async with start(members, lease_ms) as (cluster, sdk):
         before_s = cpu_s(node_pids(cluster))
         await asyncio.sleep(STEADY_S)
-        steady = (cpu_s(node_pids(cluster)) - before_s) / STEADY_S
-        for percent in sorted(map(int, only.split(",")), reverse=True):
-            quota = steady * percent / 100
-            runs = [await run_shortage(cluster, sdk, quota, seconds) for _ in range(rounds)]
-            series.append({"percent": percent, "lease_ms": lease_ms, "runs": runs})
-    if advised := [run["advised_lease_s"] for run in runs if run["advised_lease_s"]]:
-        lease_ms = round(1000 * min(advised))
-        async with start(members, lease_ms) as (cluster, sdk):
-            run = await run_shortage(cluster, sdk, quota, 2 * seconds)
-            series.append({"percent": percent, "lease_ms": lease_ms, "runs": [run]})
-    return {"members": members, "steady_percent": round(100 * steady, 1), "series": series}
+        steady = round(100 * (cpu_s(node_pids(cluster)) - before_s) / STEADY_S, 1)
+        search = iter(lambda: choose_quota(trials, steady, rounds), None)
+        quotas = [quota for quota in given for _ in range(rounds)]
+        for quota in quotas or islice(search, TRIALS_MAX + rounds - 2):
+            run = await run_shortage(cluster, sdk, quota / 100, seconds)
+            trials.setdefault(quota, []).append(run)
+    return steady, trials
+
+
+def find_largest_failing(trials: Trials) -> float:
+    """Return 0 if no role was lost."""
+    failing = (quota for quota, runs in trials.items() if any(run["roles_lost"] for run in runs))
+    return max(failing, default=0)
+
+
+def find_smallest_holding(trials: Trials, rounds: int) -> float | None:
+    """The smallest quota that has had this many trials, and is above all that lost a role."""
+    failing = find_largest_failing(trials)
+    return min(
+        (one for one in trials if one > failing and len(trials[one]) >= rounds), default=None
+    )
+
+
+def choose_quota(trials: Trials, steady: float, rounds: int) -> float | None:
+    """The next step of a bisection, or None at its end. Only the result is tried repeatedly."""
+    low, high = find_largest_failing(trials), find_smallest_holding(trials, 1)
+    if untried := [quota for quota in QUOTAS if low < quota < (high or inf)]:
+        aim = sqrt((low or (high or 0) / 2) * (high or 2 * low)) or FIRST_SHARE * steady
+        return min(untried, key=lambda quota: abs(log(quota / aim)))
+    return high if high and len(trials[high]) < rounds else None
 
 
 @asynccontextmanager
@@ -91,10 +153,6 @@ async def start(members: int, lease_ms: int) -> AsyncIterator[tuple[SecureCoord,
             await sdk.reconnect()
             await asyncio.sleep(3)  # For the last members' handshakes.
             yield cluster, sdk
-
-
-def node_pids(cluster: SecureCoord) -> list[int]:
-    return [node.process.pid for node in cluster.running if node.process]
 
 
 async def run_shortage(
@@ -147,15 +205,33 @@ async def ask_status(cluster: SecureCoord, after_s: float = 0) -> Status:
     return Status(process.returncode == 0, round(time.monotonic() - started_s, 1), lease_s)
 
 
-def format_table(measurements: Mapping[str, Any]) -> str:
-    """Format one column for each quota and lease, with a figure for each round."""
+def format_quotas(measurements: Mapping[str, Any]) -> str:
+    rows = (
+        Row("smallest quota that lost no role, % of a core", "smallest_quota_percent"),
+        Row("use without a quota, % of a core", "steady_percent"),
+    )
+    releases = {
+        name: {key: value or "none found" for key, value in one.items()}
+        for name, one in measurements["releases"].items()
+    }
+    return format_comparison("coord", releases, rows)
+
+
+def format_trials(measurements: Mapping[str, Any]) -> str:
+    """Format one row for each release, quota and lease, with a figure for each trial."""
 
     def cell(one: Mapping[str, Any], key: str) -> str:
         missing = "failed" if key == "recover_s" else "none"
         values = (run[key] for run in one["runs"])
         return ", ".join(missing if value is None else format_number(value) for value in values)
 
-    series = measurements["series"]
-    titles = (f"{one['percent']} %, lease {one['lease_ms'] / 1000:g} s" for one in series)
-    rows = ([title, *(cell(one, key) for one in series)] for key, title in ROWS.items())
-    return format_rows([[f"{measurements['members']} members", *titles], *rows])
+    lines = [[f"{measurements['members']} members", "quota, % of a core", *COLUMNS.values()]]
+    for one in measurements["series"]:
+        setting = filter(None, (one.get("release"), f"lease {one['lease_ms'] / 1000:g} s"))
+        quota = format_number(one["runs"][0]["quota_percent"])
+        lines.append([", ".join(setting), quota, *(cell(one, key) for key in COLUMNS)])
+    return format_rows(lines)
+
+
+def format_table(measurements: Mapping[str, Any]) -> str:
+    return f"{format_quotas(measurements)}\n\n{format_trials(measurements)}"

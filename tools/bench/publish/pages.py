@@ -10,7 +10,7 @@ from coord.errors import ConfigError
 from tools.bench.programs import ROOT
 from tools.bench.publish.parts import PARTS, Records
 from tools.bench.publish.plots import PLOTS
-from tools.bench.publish.tables import MISSING, TABLES
+from tools.bench.publish.tables import MISSING, TABLES, find_versions
 
 PAGE = "docs/reference/performance.md"
 BLOCK = re.compile(r"^<!-- bench: (\S+) -->$.*?^<!-- end -->$", re.M | re.S)
@@ -36,8 +36,11 @@ def render(records: Records, out: Path, root: Path = ROOT) -> Path | None:
             image = f"images/{name.removesuffix('-plot')}.png"
             figure.savefig(target / "docs" / image, dpi=110)
             blocks[name] = f"![{plot.description}](../{image})"
-    for page in (PAGE, "README.md"):
-        (target / page).write_text(fill_blocks((root / page).read_text(), blocks))
+    (target / "README.md").write_text(fill_blocks((root / "README.md").read_text(), blocks))
+    for name in TABLES.keys() - {"setup"}:
+        if versions := find_versions(name, records):
+            blocks[name] += f"\n\nMeasured with coord {' and '.join(versions)}."
+    (target / PAGE).write_text(fill_blocks((root / PAGE).read_text(), blocks))
     lines = (f"{json.dumps(name)}: {json.dumps(record)}" for name, record in records.items())
     (target / PAGE).with_suffix(".json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
     return target / PAGE

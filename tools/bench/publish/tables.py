@@ -7,6 +7,8 @@ from tools.bench.availability.events import EVENTS
 from tools.bench.cases import (
     availability,
     callers,
+    compare,
+    cost,
     locks,
     pools,
     quorum,
@@ -67,10 +69,11 @@ def format_setup(records: Records) -> str:
         name == "etcd" and (not number[0].isdigit() or tuple(map(int, number.split("."))) < OLDEST)
         for name, number in versions
     )
+    others = [(name, number) for name, number in versions if name != "coord"]
     lines = [
         ["", "setup"],
         *list_machines(records),
-        ["versions", ", ".join(f"{name} {number}" for name, number in versions)],
+        ["versions", ", ".join(f"{name} {number}" for name, number in others)],
         ["one `fdatasync`, p50", show(get(records, "commit", "fdatasync_p50_ms"), "ms")],
     ]
     return format_rows([*lines, ["**warning**", "this etcd is outdated"]] if outdated else lines)
@@ -184,7 +187,17 @@ def format_recovery(records: Records) -> str:
 
 def format_starved(records: Records) -> str:
     results = get(records, "starved")
-    return starved.format_table(results) if results else f"Shortage of CPU: {MISSING}."
+    return starved.format_trials(results) if results else f"Shortage of CPU: {MISSING}."
+
+
+def format_quotas(records: Records) -> str:
+    results = get(records, "starved")
+    return starved.format_quotas(results) if "releases" in results else f"Quotas: {MISSING}."
+
+
+def format_compare(records: Records) -> str:
+    results = get(records, "compare")
+    return compare.format_table(results) if results else f"Comparison: {MISSING}."
 
 
 def format_idle(records: Records) -> str:
@@ -260,14 +273,34 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "pools": lambda records: pools.format_table(combine(records, "pools")),
     "quorum": lambda records: quorum.format_table(get(records, "quorum")),
     "regions": lambda records: regions.format_table(get(records, "regions")),
+    "cost": lambda records: cost.format_costs(get(records, "cost")),
+    "work": lambda records: cost.format_work(get(records, "cost")),
     "heartbeats": format_heartbeats,
     "writes": format_writes,
     "locks": lambda records: locks.format_table(get(records, "locks")),
     "overload": format_overload,
     "recovery": format_recovery,
+    "quotas": format_quotas,
+    "compare": format_compare,
     "starved": format_starved,
     "idle": format_idle,
     "growth": format_growth,
     "headline": format_headline,
     "beside-etcd": format_beside_etcd,
 }
+
+
+def find_parts(table: str, records: Records) -> list[str]:
+    """Return the parts whose results the table shows."""
+    shown = TABLES[table](records)
+    return [
+        part
+        for part, record in records.items()
+        if TABLES[table](records | {part: record | {"results": {}}}) != shown
+    ]
+
+
+def find_versions(table: str, records: Records) -> list[str]:
+    """Return coord's versions in the table, unless it compares releases and so names them."""
+    shown = (records[part] for part in find_parts(table, records))
+    return sorted({one["versions"]["coord"] for one in shown if "--release" not in one["command"]})

@@ -1,4 +1,4 @@
-"""SDK members for the benchmarks `recovery` and `starved`.
+"""SDK members for the benchmarks `cost`, `recovery` and `starved`.
 
 With TLS they share no connection, like members on different hosts.
 Counts are printed when they change.

@@ -1,0 +1,108 @@
+"""The times that users see, with an earlier release (--release) and the checkout in turn.
+
+Each round starts new clusters at the default timing. It times three failovers, some switchovers,
+writes and a lock.
+"""
+
+import asyncio
+import time
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from statistics import median
+from typing import Any
+
+from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from tools.bench import node_faults
+from tools.bench.cases.locks import run_uses
+from tools.bench.cases.switchover import measure_gap_ms
+from tools.bench.cluster import GROUP, MemberGroup, start_cluster, start_group
+from tools.bench.generators.grpc_client import open_channel
+from tools.bench.programs import build_command
+from tools.bench.releases import unpack_releases
+from tools.bench.report import Row, Samples, format_comparison
+from tools.bench.systems.registry import COORD
+from tools.bench.timing import DEFAULT_TIMING
+
+LEADER_FAULTS = {
+    "failover_ms": None,
+    "failover_frozen_leader_ms": node_faults.frozen,
+    "failover_leader_ms": node_faults.killed,
+}
+"""The kill comes last, because members are slow to connect to a restarted node."""
+SWITCHOVERS = 3
+WRITES = {"write_ms": (200, 0.0), "single_write_ms": (20, 0.07)}
+"""Their number, and the pause before each in seconds."""
+LOCK_S = 1
+ROWS = (
+    Row("failover, primary killed", "failover_ms", "ms"),
+    Row("failover, primary and leader killed", "failover_leader_ms", "ms"),
+    Row("failover, primary killed and leader frozen", "failover_frozen_leader_ms", "ms"),
+    Row("a switchover's gap", "gap_ms", "ms"),
+    Row("a write right after another", "write_ms", "ms"),
+    Row("a write after a pause", "single_write_ms", "ms"),
+    Row("acquire and release a free lock", "lock_ms", "ms"),
+    Row("rounds", "failover_ms_n"),
+)
+
+
+async def measure(quick: bool, rounds: int = 0, release: str = "") -> dict[str, dict[str, Any]]:
+    """Return the results by release."""
+    rounds = rounds or (1 if quick else 11)
+    with unpack_releases(release) as releases:
+        samples = {one.name: Samples(one.name) for one in releases}
+        for number in range(rounds):
+            for one in reversed(releases) if number % 2 else releases:
+                with one.selected():
+                    samples[one.name].add(await time_handovers(phase=(number + 0.5) / rounds))
+                    samples[one.name].add(await time_requests())
+    return {name: one.summarize() for name, one in samples.items()}
+
+
+async def time_handovers(phase: float) -> dict[str, float]:
+    async with start_group(lease_ms=DEFAULT_TIMING.lease) as group:
+        found = {"gap_ms": median([await measure_gap_ms(group) for _ in range(SWITCHOVERS)])}
+        for name in LEADER_FAULTS:
+            found[name] = await time_failover_ms(group, name, phase)
+        return found
+
+
+async def time_failover_ms(group: MemberGroup, name: str, phase: float) -> float:
+    """Kill the primary at this share of its heartbeat interval. At random points, chance would
+    outweigh the difference between two releases."""
+    victim = await group.wait_until_healthy()
+    leader, interval_s = await group.cluster.leader(), DEFAULT_TIMING.heartbeat / 1000
+    async with group.deadline("the end of the primary's lease"):
+        lease_end_s = await victim.ask_lease_end_s()
+    await asyncio.sleep((lease_end_s + phase * interval_s - time.monotonic()) % interval_s)
+    async with AsyncExitStack() as stack:
+        at_ns = time.monotonic_ns()
+        victim.process.kill()
+        if fault := LEADER_FAULTS[name]:
+            await stack.enter_async_context(fault(group.cluster, [leader]))
+        _, promoted = await group.primary(after_ns=at_ns)
+    await group.start_member(victim.name)
+    return (promoted.at_ns - at_ns) / 1e6
+
+
+async def time_requests() -> dict[str, float]:
+    async with start_cluster(DEFAULT_TIMING.lease) as cluster:
+        uses = await run_uses(
+            cluster, (*build_command(COORD, "locks"), str(LOCK_S), "0"), 1, LOCK_S
+        )
+        found = {"lock_ms": median((use.released_ns - use.requested_ns) / 1e6 for use in uses)}
+        async with open_channel(cluster.nodes[await cluster.leader()].api) as channel:
+            stub = admin_pb2_grpc.AdminServiceStub(channel)
+            for name, (count, pause_s) in WRITES.items():
+                found[name] = median([await time_write_ms(stub, pause_s) for _ in range(count)])
+        return found
+
+
+async def time_write_ms(stub: admin_pb2_grpc.AdminServiceStub, pause_s: float) -> float:
+    await asyncio.sleep(pause_s)
+    started_s = time.perf_counter()
+    await stub.Pause(admin_pb2.PauseRequest(group=GROUP), timeout=30)
+    return (time.perf_counter() - started_s) * 1000
+
+
+def format_table(results: Mapping[str, Mapping[str, object]]) -> str:
+    return format_comparison("coord", results, ROWS)
