@@ -51,7 +51,7 @@ _PARTS = (
     Part("writes", "writes --peers etcd,zookeeper", 90),
     Part("writes-tls", "writes --peers etcd --tls --rounds 11", 180),
     Part("locks", "locks --tls", 110),
-    Part("cost", f"cost {EARLIER}", 400, "--only 3,postgres"),
+    Part("cost", f"cost {EARLIER}", 290, "--only 3,postgres"),
     Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),
     Part("members-tls", "members --peers etcd --tls --seconds 12 --rounds 5", 230, SMALL),
     Part(
@@ -70,7 +70,7 @@ _PARTS = (
     Part("recovery-500", "recovery --members 500", 400, "--members 80"),
     Part("recovery-800", "recovery --members 800", 400, "--members 100"),
     Part("starved", f"starved {EARLIER}", 570, SMALL),
-    Part("compare", f"compare {EARLIER}", 500),
+    Part("compare", f"compare {EARLIER}", 450),
     Part("growth", "growth", 70),
 )
 PARTS = {part.name: part for part in _PARTS}
