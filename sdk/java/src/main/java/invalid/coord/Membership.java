@@ -1,0 +1,51 @@
+package invalid.coord;
+
+import static invalid.coord.Time.MS;
+import static invalid.coord.Time.SECOND;
+
+/** A member that runs in the background, from {@link Client#join} until it or its client closes. */
+public final class Membership implements AutoCloseable {
+  private final Client client;
+  private final Wait wait = new Wait();
+  private final Thread thread;
+  private final Member member;
+
+  Membership(Client client, Member member, Work<?> work) {
+    this.client = client;
+    this.member = member;
+    client.enter(wait);
+    thread = client.threads.create(() -> repeat(work));
+    thread.setDaemon(false);
+    thread.start();
+  }
+
+  private void repeat(Work<?> work) {
+    for (long pause = 0; !wait.isCancelled(); ) {
+      Throwable failure;
+      try {
+        wait.sleep(pause);
+        failure = client.runMember(member, work, wait);
+      } catch (Throwable e) {
+        failure = e;
+      }
+      if (failure != null && !(wait.isCancelled() && Worker.isCancellation(failure))) {
+        String name = "group=" + member.open.getGroup() + " member=" + member.open.getMember();
+        client.log.error("the member has failed: " + name, failure);
+      }
+      pause = failure instanceof CoordException ? 5 * SECOND : 500 * MS;
+    }
+    client.exit(wait);
+  }
+
+  /**
+   * Lets the routers drain, stops the work, and leaves the group. It waits for all that, even in a
+   * thread that is interrupted, unless the member's own work calls it.
+   */
+  @Override
+  public void close() {
+    wait.cancel(new CoordException.Closed());
+    if (!Worker.isInside(session -> session.caller == thread)) {
+      Threads.join(thread);
+    }
+  }
+}

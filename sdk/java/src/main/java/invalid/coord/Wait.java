@@ -1,0 +1,154 @@
+package invalid.coord;
+
+import static invalid.coord.Time.MS;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
+
+import invalid.coord.Run.Urgency;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Semaphore;
+import java.util.function.Consumer;
+
+/**
+ * The waiting of one thread, which others can cancel.
+ *
+ * <p>Work may call the SDK with any client, also while it stops. Such a call must not be the reason
+ * for an exit, so its wait is cancelled when the work's time runs out. Only the thread shows that a
+ * call is part of some work, and work may wait for any other thread.
+ */
+final class Wait implements AutoCloseable {
+  /** For a caller that has given up. */
+  static final long BRIEF = 100 * MS;
+
+  private record UrgentWork(Thread thread, Urgency urgency) {}
+
+  // WAITS guards both. A session's lock may be held when it is locked.
+  private static final Set<Wait> WAITS = new HashSet<>();
+  private static final Map<Run, UrgentWork> URGENT = new HashMap<>();
+
+  private final Thread thread = Thread.currentThread();
+  private final Urgency own;
+  private final Urgency any;
+  private final Semaphore wake = new Semaphore(0);
+  private final CompletableFuture<CoordException> cancelled = new CompletableFuture<>();
+
+  /** A wait that no work cancels, and that need not be closed. */
+  Wait() {
+    own = any = Urgency.NEVER;
+  }
+
+  /** It is cancelled when work reaches an urgency: one for work in its thread, and one for any. */
+  Wait(Urgency own, Urgency any) {
+    this.own = own;
+    this.any = any;
+    synchronized (WAITS) {
+      WAITS.add(this);
+      URGENT.values().forEach(this::cancelFor);
+    }
+  }
+
+  static void setUrgency(Run run, Thread thread, Urgency urgency) {
+    synchronized (WAITS) {
+      if (urgency == Urgency.NONE) {
+        URGENT.remove(run);
+        return;
+      }
+      var work = new UrgentWork(thread, urgency);
+      URGENT.put(run, work);
+      for (Wait wait : WAITS) {
+        wait.cancelFor(work);
+      }
+    }
+  }
+
+  private void cancelFor(UrgentWork work) {
+    Urgency limit = work.thread == thread && own.compareTo(any) < 0 ? own : any;
+    if (work.urgency.compareTo(limit) >= 0) {
+      cancel(
+          new CoordException.Unavailable(
+              "the call was cancelled, because work in this process has to stop", null));
+    }
+  }
+
+  /** Only the first cause counts. */
+  void cancel(CoordException cause) {
+    cancelled.complete(cause);
+    wake();
+  }
+
+  /** The action must neither block nor lock a session. */
+  @SuppressWarnings("FutureReturnValueIgnored")
+  void onCancel(Consumer<CoordException> action) {
+    cancelled.thenAccept(action);
+  }
+
+  boolean isCancelled() {
+    return cancelled.isDone();
+  }
+
+  /** Throws if the wait is cancelled or the thread is interrupted. */
+  void check() throws InterruptedException {
+    if (Thread.interrupted()) {
+      throw new InterruptedException();
+    }
+    if (isCancelled()) {
+      throw cancelled.join();
+    }
+  }
+
+  void wake() {
+    wake.release();
+  }
+
+  /** Returns after {@link #wake}, or after the time. */
+  void pause(long time) throws InterruptedException {
+    check();
+    if (wake.tryAcquire(time, NANOSECONDS)) {
+      wake.drainPermits();
+    }
+    check();
+  }
+
+  /** Reports whether the event has come within the time. */
+  @SuppressWarnings("FutureReturnValueIgnored")
+  boolean until(CompletableFuture<?> event, long time) throws InterruptedException {
+    event.whenComplete((value, error) -> wake());
+    for (var limit = new Time.Limit(time); !event.isDone() && !limit.isOver(); ) {
+      pause(limit.left());
+    }
+    return event.isDone();
+  }
+
+  void sleep(long time) throws InterruptedException {
+    until(new CompletableFuture<>(), time);
+  }
+
+  /** Like {@link #until}, but never throws. An interruption only shortens it, and stays pending. */
+  void briefly(CompletableFuture<?> event, long time) {
+    boolean interrupted = false;
+    for (var limit = new Time.Limit(time); !isCancelled(); ) {
+      try {
+        until(event, limit.left());
+        break;
+      } catch (InterruptedException e) {
+        interrupted = true;
+        limit = new Time.Limit(Math.min(limit.left(), BRIEF));
+      } catch (CoordException e) {
+        break;
+      }
+    }
+    if (interrupted) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  @Override
+  public void close() {
+    synchronized (WAITS) {
+      WAITS.remove(this);
+    }
+  }
+}
