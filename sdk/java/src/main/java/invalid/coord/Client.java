@@ -8,7 +8,6 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Collections;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -48,8 +47,8 @@ public final class Client implements AutoCloseable {
 
   private final List<String> endpoints;
   private final Shutdown shutdown = new Shutdown(this);
-  private final Set<Wait> calls = new HashSet<>(); // Its monitor also guards the next field.
-  private boolean closed;
+  private final Object starting = new Object();
+  private volatile boolean closed;
 
   @SuppressWarnings("FutureReturnValueIgnored")
   private Client(Builder settings) {
@@ -100,13 +99,8 @@ public final class Client implements AutoCloseable {
   public <E extends Exception> void run(Member member, Work<E> work)
       throws E, InterruptedException {
     check(member, work);
-    try (Wait wait = new Wait(Urgency.URGENT, Urgency.NEVER)) {
-      enter(wait);
-      try {
-        Client.<E>rethrow(runMember(member, work, wait));
-      } finally {
-        exit(wait);
-      }
+    try (Wait wait = Wait.ofCall(this, Urgency.URGENT)) {
+      Client.<E>rethrow(runMember(member, work, wait));
     }
   }
 
@@ -145,13 +139,8 @@ public final class Client implements AutoCloseable {
    */
   public Optional<Primary> primary(String group, Duration timeout) throws InterruptedException {
     var limit = new Time.Limit(positive("timeout", timeout));
-    try (Wait wait = new Wait(Urgency.URGENT, Urgency.NEVER)) {
-      enter(wait);
-      try {
-        return new Primaries(this, group, wait).get(limit);
-      } finally {
-        exit(wait);
-      }
+    try (Wait wait = Wait.ofCall(this, Urgency.URGENT)) {
+      return new Primaries(this, group, wait).get(limit);
     }
   }
 
@@ -165,16 +154,13 @@ public final class Client implements AutoCloseable {
   public void watchPrimary(String group, Consumer<Optional<Primary>> listener)
       throws InterruptedException {
     Objects.requireNonNull(listener, "listener");
-    try (Wait wait = new Wait(Urgency.URGENT, Urgency.NEVER)) {
-      enter(wait);
+    try (Wait wait = Wait.ofCall(this, Urgency.URGENT)) {
       try {
         new Primaries(this, group, wait).watch(listener);
       } catch (CoordException.Closed e) {
         if (!wait.isCancelled()) {
           throw e;
         }
-      } finally {
-        exit(wait);
       }
     }
   }
@@ -234,22 +220,8 @@ public final class Client implements AutoCloseable {
             + "`coordctl service add --sdk`, or set run = \"sdk\" in agent.toml");
   }
 
-  /** Has the wait cancelled when the client closes. */
-  void enter(Wait wait) {
-    synchronized (calls) {
-      checkOpen();
-      calls.add(wait);
-    }
-  }
-
-  void exit(Wait wait) {
-    synchronized (calls) {
-      calls.remove(wait);
-    }
-  }
-
   Session start(Session session) {
-    synchronized (calls) {
+    synchronized (starting) {
       checkOpen();
       sessions.add(session);
       try {
@@ -262,17 +234,18 @@ public final class Client implements AutoCloseable {
     return session;
   }
 
-  private void checkOpen() {
+  void checkOpen() {
     if (closed) {
       throw new CoordException.Closed();
     }
   }
 
+  /** No session starts after this. */
   void cancelCalls() {
-    synchronized (calls) {
+    synchronized (starting) {
       closed = true;
-      calls.forEach(wait -> wait.cancel(new CoordException.Closed()));
     }
+    Wait.cancelCalls(this);
   }
 
   /** Any checked exception other than InterruptedException comes from work that declares it. */

@@ -74,6 +74,7 @@ final class Clock {
     this.wall = wall;
     this.boot = boot;
     base = 3600 * SECOND - steady.getAsLong();
+    wallOffset = wall.getAsLong() - steady.getAsLong();
     countSuspend();
   }
 
@@ -90,13 +91,16 @@ final class Clock {
   private synchronized void countSuspend() {
     long began = steady.getAsLong();
     long offset = wall.getAsLong() - began;
+    long lost = Math.max(0, offset - wallOffset); // Unless two readings of the reference tell.
     try {
+      boolean tells = bootOffset.known;
       long value = boot.source.read();
-      base += bootOffset.update(value - steady.getAsLong(), value + boot.resolution - began);
-    } catch (IOException e) { // As without a free file descriptor. It may have been a suspend.
-      base += bootOffset.known ? Math.max(0, offset - wallOffset) : 0;
+      long shown = bootOffset.update(value - steady.getAsLong(), value + boot.resolution - began);
+      lost = tells ? shown : lost;
+    } catch (IOException e) { // As without a free file descriptor.
       bootOffset.known = false;
     }
+    base += lost;
     wallOffset = offset;
   }
 

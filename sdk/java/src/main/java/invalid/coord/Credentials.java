@@ -1,7 +1,7 @@
 package invalid.coord;
 
-import static invalid.coord.Time.MS;
 import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import io.grpc.Status;
 import java.io.ByteArrayInputStream;
@@ -21,6 +21,8 @@ import java.util.ArrayList;
 import java.util.Base64;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeoutException;
 import java.util.regex.Pattern;
 import javax.net.ssl.KeyManager;
 import javax.net.ssl.KeyManagerFactory;
@@ -77,7 +79,11 @@ final class Credentials {
 
   /** Reads the files again, but waits only briefly for them, because a lease may be at risk. */
   Contents fresh() throws InterruptedException {
-    new Wait().until(refresh(), 50 * MS);
+    try {
+      refresh().get(50, MILLISECONDS);
+    } catch (ExecutionException | TimeoutException ignored) {
+      // The previous contents stay in use.
+    }
     return current;
   }
 
@@ -222,6 +228,8 @@ final class Credentials {
       cause =
           "the certificate there is not that of a node of this CA, or has expired: "
               + "check the endpoint, and caFile or COORD_CA";
+    } else if (text.contains("Cannot verify hostname")) {
+      cause = "the node's certificate does not name this host: use a name or address that it has";
     } else if (answered || !CLOSED_AT_ONCE.matcher(text).find()) {
       return new CoordException(text, status.asException());
     } else if (caFile == null) {

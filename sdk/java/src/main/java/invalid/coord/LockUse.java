@@ -38,16 +38,11 @@ final class LockUse {
     var limit = new Time.Limit(lock.timeout == 0 ? OPEN_TIMEOUT : lock.timeout);
     // A job that has begun may be part of the cleanup of the work around it, so it is stopped last.
     try (Wait waiting = new Wait(Urgency.URGENT, Urgency.CRITICAL);
-        Wait working = new Wait(Urgency.CRITICAL, Urgency.NEVER)) {
-      try {
-        client.enter(working);
-        working.onCancel(waiting::cancel);
-        client.discovery.identify(waiting, limit);
-        Session session = client.start(new Session(client, open, lock.stopMargin, job, false));
-        return hold(session, job, awaitGrant(session, waiting, limit), working);
-      } finally {
-        client.exit(working);
-      }
+        Wait working = Wait.ofCall(client, Urgency.CRITICAL)) {
+      working.onCancel(waiting::cancel);
+      client.discovery.identify(waiting, limit);
+      Session session = client.start(new Session(client, open, lock.stopMargin, job, false));
+      return hold(session, job, awaitGrant(session, waiting, limit), working);
     }
   }
 

@@ -6,14 +6,14 @@ import static invalid.coord.Time.SECOND;
 /** A member that runs in the background, from {@link Client#join} until it or its client closes. */
 public final class Membership implements AutoCloseable {
   private final Client client;
-  private final Wait wait = new Wait();
+  private final Wait wait;
   private final Thread thread;
   private final Member member;
 
   Membership(Client client, Member member, Work<?> work) {
     this.client = client;
     this.member = member;
-    client.enter(wait);
+    wait = Wait.ofCall(client, Run.Urgency.NEVER);
     thread = client.threads.create(() -> repeat(work));
     thread.setDaemon(false);
     thread.start();
@@ -34,7 +34,7 @@ public final class Membership implements AutoCloseable {
       }
       pause = failure instanceof CoordException ? 5 * SECOND : 500 * MS;
     }
-    client.exit(wait);
+    wait.close();
   }
 
   /**

@@ -39,7 +39,6 @@ final class Threads {
   Thread create(Runnable task) {
     Thread thread = new Thread(null, task, "coord", 0, false);
     thread.setDaemon(true);
-    thread.setPriority(Thread.NORM_PRIORITY);
     all.removeIf(other -> other.getState() == Thread.State.TERMINATED);
     all.add(thread);
     return thread;

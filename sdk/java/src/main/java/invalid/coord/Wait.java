@@ -32,6 +32,7 @@ final class Wait implements AutoCloseable {
   private final Thread thread = Thread.currentThread();
   private final Urgency own;
   private final Urgency any;
+  private volatile Client client; // Its close cancels the wait. It may be null.
   private final Semaphore wake = new Semaphore(0);
   private final CompletableFuture<CoordException> cancelled = new CompletableFuture<>();
 
@@ -47,6 +48,26 @@ final class Wait implements AutoCloseable {
     synchronized (WAITS) {
       WAITS.add(this);
       URGENT.values().forEach(this::cancelFor);
+    }
+  }
+
+  /** The wait of an application's call, which also ends when the client closes. */
+  static Wait ofCall(Client client, Urgency own) {
+    synchronized (WAITS) {
+      client.checkOpen();
+      Wait wait = new Wait(own, Urgency.NEVER);
+      wait.client = client;
+      return wait;
+    }
+  }
+
+  static void cancelCalls(Client closed) {
+    synchronized (WAITS) {
+      for (Wait wait : WAITS) {
+        if (wait.client == closed) {
+          wait.cancel(new CoordException.Closed());
+        }
+      }
     }
   }
 
