@@ -5,11 +5,13 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from typing import Final, NoReturn
 
+from google.protobuf.message import Message
+
 from coord.api.v1 import discovery_pb2, types_pb2
-from coord.client.discovery import SILENCE_S, Client
+from coord.client.discovery import SILENCE_S, Client, Response
 from coord.client.transport.channel import Tls, Token
 from coord.client.transport.directory import NodeDirectory
-from coord.errors import ConfigError, CoordError
+from coord.errors import ConfigError, CoordError, PermissionDenied, Unavailable
 from coord.router.view import View
 from coord.system.timeouts import scaled
 
@@ -45,6 +47,20 @@ class Nodes(Client):
         )
         response = await self._call("GetPrimary", request, discovery_pb2.GetPrimaryResponse)
         return self._view(response.header.applied_index, response.slot)
+
+    async def _call(self, method: str, request: Message, kind: type[Response]) -> Response:
+        """A restored cluster refuses calls as those of another cluster, and denies access only when
+        it is asked who it is. This raises PermissionDenied for that too."""
+        denied = self._pool.denied_survey
+        try:
+            response = await super()._call(method, request, kind)
+        except Unavailable:
+            endpoints = set(self._pool.endpoints)
+            if 2 * len(denied & endpoints) > len(endpoints):
+                raise PermissionDenied("the nodes deny this router access") from None
+            raise
+        denied.clear()
+        return response
 
     async def list_members(self) -> Sequence[types_pb2.Member]:
         # Raises CoordError.

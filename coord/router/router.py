@@ -9,7 +9,7 @@ from typing import Any, Final, NoReturn
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.core.identity import ClusterIdentity
 from coord.core.serving import SlotState
-from coord.errors import CoordError, NotFound, Rejected, TooMuch
+from coord.errors import CoordError, NotFound, PermissionDenied, Rejected, TooMuch
 from coord.net.addresses import join_address
 from coord.router import view as views
 from coord.router.logins import Admission, Logins
@@ -65,7 +65,8 @@ class Router:
         self._remembered = bool(self._view.cluster)
         """`_view` is from the file, and no node has confirmed it."""
         self._disputed = False
-        """A node has sent another view with a lower index: it lags, or all were rolled back."""
+        """The view needs a majority's answer. A node has sent another with a lower index, because
+        it lags or all were rolled back, or the nodes have denied a report."""
         self._cut_off = False
         """The nodes did not answer when they were last asked, and have sent nothing since."""
         self._registered = False
@@ -148,6 +149,8 @@ class Router:
         return {} if self._remembered and not self._cut_off else targets
 
     def _why_holding(self) -> str:
+        if self._report_error is PermissionDenied and not self._view.owner:
+            return "the nodes deny this router access"
         if self._remembered or not self._view.cluster:
             return "waiting for the nodes"
         if not self._view.owner:
@@ -204,8 +207,10 @@ class Router:
                     refused = isinstance(error, Rejected) and not isinstance(error, TooMuch)
                     if refused and not self._view.cluster:
                         raise
+                    if isinstance(error, PermissionDenied):
+                        self._drop_targets_after_denial(error)
                     # One failure may be a slow election. News from a watch starts the count anew.
-                    if self._remembered or failed_at == (self._view.grant, self._view.state):
+                    elif self._remembered or failed_at == (self._view.grant, self._view.state):
                         self._lose_nodes(error)
                     failed_at, self._disputed = asked_at, True
             else:
@@ -216,9 +221,21 @@ class Router:
         """Forgets the targets after a change of cluster, which may have another primary."""
         cluster, source = self._nodes.directory.cluster, self._view.cluster
         is_own = cluster.identity.matches(ClusterIdentity(*source.partition("/")[::2]))
-        if (self._view.owner or self._listed) and (cluster.is_replaced or not is_own):
-            log.warning("another cluster has replaced '%s', whose members get no callers", source)
-            self._view, self._listed = View(cluster=source), {}
+        if cluster.is_replaced or not is_own:
+            self._drop_targets(
+                f"another cluster has replaced '{source}', whose members get no callers"
+            )
+
+    def _drop_targets_after_denial(self, error: PermissionDenied) -> None:
+        """The nodes know this router's identity and have withdrawn its rights. They go on moving
+        the role, and a former primary may answer as a standby, with old data. An expired
+        certificate or a wrong token is no such decision, and counts as an outage of the nodes."""
+        self._drop_targets(f"no member gets callers until access is restored: {error.message}")
+
+    def _drop_targets(self, warning: str) -> None:
+        if self._view.owner or self._listed:
+            log.warning("%s", warning)
+            self._view, self._listed = View(cluster=self._view.cluster), {}
             self._save_now.set()
             self._steer_now.set()
 
@@ -265,7 +282,11 @@ class Router:
                 log.warning("not registered, so %s: %s", effect, error.message)
             self._report_error, routes.awaited = type(error), False
             self._drop_targets_of_former_cluster()
-            if settings.spreads and self._remembered:
+            if isinstance(error, PermissionDenied) and settings.spreads:
+                self._drop_targets_after_denial(error)
+            elif isinstance(error, PermissionDenied):
+                self._disputed = True  # It may still be allowed to read.
+            elif settings.spreads and self._remembered:
                 self._lose_nodes(error)
             await asyncio.sleep(scaled(REPORT_RETRY_S if DRAIN in targets.values() else RETRY_S))
             return

@@ -15,6 +15,7 @@ from coord.daemon.local import LocalCluster, spawn
 from coord.router.nodes import Nodes
 from tests.support.cluster.coordctl import coordctl
 from tests.support.cluster.failsafe import admin, group, until_ready
+from tests.support.directories import edit
 from tests.support.router import (
     RouterProcess,
     calling,
@@ -177,6 +178,31 @@ async def test_a_router_that_is_stopped_passes_on_its_held_requests(tmp_path):
         router.process.terminate()
         await join(stack, cluster, "a")
         assert (await held, await router.process.wait()) == ("a", 0)
+
+
+async def test_a_router_forwards_nothing_while_its_access_rule_is_revoked(tmp_path):
+    def rename_rule(old, new):
+        edit(tmp_path / "cluster.toml", f'name = "{old}"', f'name = "{new}"')
+        for node in cluster.nodes.values():
+            node.process.send_signal(signal.SIGHUP)
+
+    async with AsyncExitStack() as stack:
+        cluster = SecureCluster(tmp_path, group(lease="3s"), require_client_cert=True)
+        await stack.enter_async_context(cluster)
+        files = {"ca": "ca.crt", "cert": "member.crt", "key": "member.key"}
+        variables = {f"COORD_{key.upper()}": str(cluster.certs / one) for key, one in files.items()}
+        router = RouterProcess(
+            cluster, cluster.spare_ports[0], "--hold-timeout", "1s", variables=variables
+        )
+        await stack.enter_async_context(router)
+        cert, key = (cluster.certs / f"admin.{end}" for end in ("crt", "key"))
+        tls = coord.Tls(ca=cluster.ca, cert=cert, key=key)
+        await join(stack, cluster, "a", tls=tls)
+        await until_answers(router.port, "a")
+        rename_rule("member", "successor")
+        await until_answers(router.port, 503)
+        rename_rule("successor", "member")
+        await until_answers(router.port, "a")
 
 
 async def test_a_router_that_cannot_work_says_why(tmp_path):

@@ -10,7 +10,7 @@ from coord.api.v1 import discovery_pb2, types_pb2
 from coord.client.transport.binding import Answer
 from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
-from coord.errors import CoordError, Rejected, Unavailable
+from coord.errors import CoordError, PermissionDenied, Rejected, Unauthenticated, Unavailable
 from coord.router import router as routers
 from coord.router import routes
 from coord.router.addresses import resolve_member
@@ -42,6 +42,8 @@ class ScriptedNodes:
         """0: the nodes are of release 0.2.0."""
         self.targets = {}
         self.status = None
+        self.refusals = {}
+        """The errors of `read` and `report`."""
 
     def publish(self, new):
         self.current = new
@@ -53,11 +55,15 @@ class ScriptedNodes:
 
     async def read(self):
         await asyncio.sleep(0.01)
+        if "read" in self.refusals:
+            raise self.refusals["read"]
         if self.current is None:
             raise Unavailable("no answer")
         return self.current
 
     async def report(self, router, status=None, *, drained_term=0):
+        if "report" in self.refusals:
+            raise self.refusals["report"]
         if not self.has_handshake:
             raise CoordError("not implemented")
         self.reports.append(drained_term)
@@ -282,6 +288,36 @@ async def test_targets_are_dropped_when_another_cluster_has_the_endpoints(
         nodes.directory.cluster.settle({"node:1": other, "node:2": other}, 0)
         await proxy.until(A, "hold", "disconnect")
         await eventually(lambda: A not in (tmp_path / FILE).read_text())
+
+
+@pytest.mark.parametrize("to", ["primary", "standbys"])
+async def test_a_router_has_no_targets_while_the_nodes_deny_it_access(routing, tmp_path, to):
+    script = {"to": to, "targets": {A: "send"}, "request_timeout_s": 1}
+    async with routing(view(9, 1, A), **script):
+        await eventually(lambda: A in (tmp_path / FILE).read_text(), ignoring=(OSError,))
+    refusals = dict.fromkeys(("read", "report"), PermissionDenied("no entry"))
+    async with routing(view(9, 1, A), refusals=refusals, **script) as (_, proxy):
+        await eventually(lambda: A not in (tmp_path / FILE).read_text())
+        assert A not in proxy.orders
+        refusals.clear()
+        await proxy.until(A)
+
+
+@pytest.mark.parametrize(
+    "refusals",
+    [
+        dict.fromkeys(("read", "report"), Unauthenticated("wrong token")),
+        {"report": PermissionDenied("a viewer may only read")},
+    ],
+)
+async def test_a_wrong_token_or_role_does_not_cost_the_primary(routing, tmp_path, caplog, refusals):
+    async with routing(view(9, 1, A)):
+        await until_saved(tmp_path, 1)
+    async with routing(view(9, 1, A), refusals=refusals) as (_, proxy):
+        await proxy.until(A)
+        await eventually(lambda: "not registered" in caplog.text)
+        await asyncio.sleep(0.1)
+        assert proxy.orders == [A]
 
 
 @pytest.mark.parametrize("answers", [["other"], ["other", "other", "main"]])
