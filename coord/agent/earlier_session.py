@@ -23,22 +23,33 @@ log = logging.getLogger("coord.agent")
 POLL_S: Final = 0.25
 CALL_TIMEOUT_S: Final = 2.0
 SILENCE_S: Final = 10.0
-"""The nodes count as down after this long without an answer. That gives them time to start and to
-elect a leader, if they have lost power together with this host."""
+"""The nodes count as down after this long without an answer. That outlasts an election."""
+BOOT_SILENCE_S: Final = 120.0
+"""The same if this host went down while the program ran. The nodes may have lost power together
+with it, and then list its session for a whole lease after their start, however late that is."""
 
 
 async def wait_until_ended(
-    pool: ChannelPool, group: str, member: str, address: str, on_wait: Callable[[str], None]
+    pool: ChannelPool,
+    group: str,
+    member: str,
+    address: str,
+    on_wait: Callable[[str], None],
+    *,
+    was_interrupted: bool,
 ) -> None:
     """Returns when the program may start. `on_wait` is given the reason for a wait.
+    `was_interrupted`: the last agent ended without having stopped its program.
 
     A session that is renewed from another address does not hold it up. No caller reaches this host
     for that one, and the program's attempts to join tell the nodes that two processes have one id.
     """
     last: tuple[int, int] | None = None
+    if was_interrupted:
+        on_wait("not starting the program until the nodes have answered, for two minutes at most")
     while True:
         try:
-            async with asyncio.timeout(scaled(SILENCE_S)):
+            async with asyncio.timeout(BOOT_SILENCE_S if was_interrupted else scaled(SILENCE_S)):
                 raft_term, session = await _find_session(pool, group, member)
         except TimeoutError:
             log.warning("the nodes do not say whether %s/%s has an earlier session", group, member)

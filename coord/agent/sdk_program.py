@@ -9,6 +9,7 @@ import asyncio
 import logging
 import os
 import sys
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -23,12 +24,15 @@ from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.settings import StopMode
 from coord.client.transport.pool import ChannelPool
 from coord.system import SystemClock, SystemRandomSource
+from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.agent")
 
 RESTART_DELAYS_S: Final = (0.2, 1, 3, 10)
 """The delays after consecutive early exits. The last repeats."""
 STABLE_S: Final = 10
+STARTED_FILE: Final = "started"
+"""In the program's state directory, from the agent's start until it has stopped the program."""
 
 
 class SdkProgram:
@@ -45,6 +49,8 @@ class SdkProgram:
         self._last_exit = ""
         self._delay_reason = ""
         """Why the next start has to wait, if it does."""
+        self._was_interrupted = False
+        """This agent found STARTED_FILE but no program, and has not started one yet."""
 
     def status(self) -> dict[str, object]:
         """The fields of `coord-agent status`. `coordctl deploy` reads `exits` and `trouble`."""
@@ -60,6 +66,7 @@ class SdkProgram:
         """Keeps the program running until `stop`, and awaits its end."""
         # After a reload that changes `run`, the former guardian removes the member's own cgroup.
         state = self._settings.state / "sdk"
+        started = state / STARTED_FILE
         for folder in (state.parent, state):
             await in_file_thread(partial(folder.mkdir, 0o700, parents=True, exist_ok=True))
         connect_guardian = partial(
@@ -72,6 +79,9 @@ class SdkProgram:
         processes = GuardianClient(SystemClock(), connect_guardian)
         handoff = await processes.open()
         self._process = handoff.main if handoff else None
+        self._was_interrupted = not self._process and await in_file_thread(started.exists)
+        with suppress(OSError):  # A full disk must not keep the program from starting.
+            await in_file_thread(write_atomically, started, b"")
         stopping = asyncio.create_task(stop.wait())
         try:
             processes.set_handoff({})
@@ -81,6 +91,8 @@ class SdkProgram:
                 log.info("stopping the program")
                 processes.stop(self._process)
                 await self._process.ended
+                with suppress(OSError):
+                    await in_file_thread(started.unlink)
         finally:
             stopping.cancel()
             processes.set_handoff(None)
@@ -91,6 +103,7 @@ class SdkProgram:
             await self._await_earlier_session(stopping)
             if stopping.done():
                 return
+            self._was_interrupted = False
         process = self._process = self._process or self._start(processes)
         either: list[asyncio.Future[Any]] = [process.ended, stopping]
         wait = partial(asyncio.wait, either, return_when=asyncio.FIRST_COMPLETED)
@@ -117,7 +130,12 @@ class SdkProgram:
         )
         waiting = asyncio.create_task(
             earlier_session.wait_until_ended(
-                pool, member.group, member.id, member.address, self._note_delay
+                pool,
+                member.group,
+                member.id,
+                member.address,
+                self._note_delay,
+                was_interrupted=self._was_interrupted,
             )
         )
         try:

@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.agent.earlier_session import SILENCE_S
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster
+from tools.harness.processes import kill_with_descendants
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -37,7 +39,9 @@ ADDRESS = "127.0.0.1:9001"
 
 
 @asynccontextmanager
-async def sdk_agent(folder, endpoint, command="sh -c 'echo started >>log; exec sleep 600'"):
+async def sdk_agent(
+    folder, endpoint, command="sh -c 'echo started >>log; exec sleep 600'", *, loses_power=False
+):
     (folder / "log").touch()
     (folder / "agent.toml").write_text(
         f'[agent]\nstate = "{folder}/state"\n'
@@ -49,7 +53,10 @@ async def sdk_agent(folder, endpoint, command="sh -c 'echo started >>log; exec s
     try:
         yield lambda: (folder / "log").read_text().split()
     finally:
-        agent.terminate()
+        if loses_power:
+            kill_with_descendants([agent.pid])
+        else:
+            agent.terminate()
         await agent.wait()
 
 
@@ -99,6 +106,28 @@ async def test_a_delayed_program_starts_when_the_nodes_are_down(tmp_path):
             await eventually(lambda: is_delayed(tmp_path))
             await cluster.kill("n1")
             await eventually(log, timeout_s=60)
+
+
+@pytest.mark.extended
+async def test_after_a_power_cut_a_program_waits_for_nodes_that_start_late(tmp_path):
+    (tmp_path / "program.py").write_text(CRASHING.replace("os._exit(1) if is_first else ", ""))
+    async with LocalCluster(tmp_path / "cluster", nodes=1) as cluster:
+        endpoint = cluster.endpoints[0]
+        async with (
+            coord.Client(cluster.endpoints) as client,
+            sdk_agent(tmp_path, endpoint, "python3 program.py", loses_power=True),
+        ):
+            await eventually(lambda: client.primary("payments"), ignoring=(coord.errors.NotFound,))
+            await cluster.kill("n1")
+        async with sdk_agent(tmp_path, endpoint) as log:
+            await asyncio.sleep(SILENCE_S + 5)
+            assert log() == ["vacant"]
+            await cluster.start("n1")
+            await eventually(lambda: is_delayed(tmp_path))
+            await eventually(lambda: "started" in log())
+        await cluster.kill("n1")
+        async with sdk_agent(tmp_path, endpoint) as log:  # After an orderly stop, it waits briefly.
+            await eventually(lambda: log().count("started") == 2, timeout_s=60)
 
 
 @pytest.mark.extended
