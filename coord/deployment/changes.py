@@ -153,8 +153,8 @@ class HostChanges:
         path = ["env", path_variable(unit.environment)] if unit.environment else []
         self._run(*path, AGENT, "--config", main_file(unit), "check")
 
-    def replace_tls_files(self, step: Step, *files: File) -> None:
-        """Agents and routers notice the new files by themselves, but a database does not."""
+    def replace_credentials(self, step: Step, *files: File) -> None:
+        """Agents and routers notice new certificates by themselves, but a database does not."""
         before, is_node = step.pending, step.unit.kind == "node"
         reloads = step.running and (is_node or bool(step.unit.data))
         self.set_pending(step, max(before, Action.RELOAD) if reloads else before)

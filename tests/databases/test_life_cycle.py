@@ -18,7 +18,7 @@ import pytest
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.edits import all_or_nothing
-from coord.deployment.rollout import steps
+from coord.deployment.rollout import databases, steps
 from tests.support import pki
 from tests.support.databases.restore import LEAKED
 from tests.support.directories import BIN, coordctl, edit, released_directory, tolerate_delays
@@ -35,6 +35,7 @@ pytestmark = [
 
 ADDRESSES = "127.0.0.1 127.0.0.2 127.0.0.3"
 POSTGRES = pytest.mark.databases("postgres")
+REFUSED_LOGIN = "password authentication failed|Access denied"
 
 
 class Site:
@@ -45,7 +46,7 @@ class Site:
         self.directory = cluster.dir / "shop"
         self.servers = {"n1": cluster.a, "n2": cluster.b}
 
-    def deploy(self, *, released=False, one_node=False):
+    def deploy(self, *, released=False, one_node=False, strict=False):
         cluster = self.cluster
         options = f"--database {cluster.database} --host n1 --host n2 --port 9"
         if released:
@@ -59,6 +60,8 @@ class Site:
         tolerate_delays(self.directory)
         separate(self.directory, self.first_port)
         self.separate_servers()
+        if strict:
+            edit(self.directory / "services/orders/agent.toml", 'nous = "on"', 'nous = "strict"')
         self.output = self.run("deploy")
         self.sql("CREATE TABLE t (n int PRIMARY KEY)", tls=not released)
         self.sql("INSERT INTO t VALUES (1)", tls=not released)
@@ -96,7 +99,7 @@ class Site:
     def secret(self, name="app-password"):
         return (self.directory / "services/orders" / name).read_text().strip()
 
-    def sql(self, statement, *, tls=True, **other):
+    def sql(self, statement, *, tls=True, on="", **other):
         ca, login = (
             str(self.directory / "certs/ca.crt"),
             {"user": "orders", "password": self.secret()},
@@ -109,10 +112,17 @@ class Site:
             }
         else:
             login |= {"database": "orders", "ssl": {"ca": ca} if tls else None}
-        primary = self.servers[coordctl(self.directory, "role orders").strip()]
+        primary = self.servers[on or coordctl(self.directory, "role orders").strip()]
         with primary.connect(**login | other) as connection, connection.cursor() as cursor:
             cursor.execute(statement)
             return cursor.description and [row[0] for row in cursor.fetchall()]
+
+    def as_agent(self, password):
+        """The arguments of `sql` for the agents' account."""
+        cert, key = (str(self.directory / f"certs/orders@n1.{end}") for end in ("crt", "key"))
+        if self.cluster.database == "postgres":
+            return {"user": "coord", "password": password, "sslcert": cert, "sslkey": key}
+        return {"user": "coord", "password": password, "ssl": {"cert": cert, "key": key}}
 
     def eventually(self, line):
         return polling.wait_for(lambda: self.run(line), ignoring=AssertionError, interval_s=1)
@@ -163,6 +173,7 @@ def test_a_database_outlives_the_loss_of_a_majority(site):
     site.deploy()
     if site.run("role orders").strip() == "n1":
         site.eventually("switchover orders")
+    known_to_lost_hosts = site.secret("password")
     site.hosts.close("n2", "n3")
     for name in ("n2", "n3"):
         site.hosts.add(name, f"127.0.0.{name[1]}")
@@ -170,9 +181,14 @@ def test_a_database_outlives_the_loss_of_a_majority(site):
     restore = partial(coordctl, site.directory, line, typed="n2 n3")
     print(output := polling.wait_for(restore, ignoring=AssertionError))
     assert re.search(r"(?m)^n1 .* \d+ +live\nn2 +\d+ .* - +new host", output)
+    assert "service password orders agents" in " ".join(output.split())
     site.run("failover orders --to n1 --yes")
     site.run("deploy")
     site.assert_replicates()
+    with pytest.raises(SQL_ERRORS, match=REFUSED_LOGIN):
+        site.sql("SELECT 1", **site.as_agent(known_to_lost_hosts))
+    site.run("service password orders agents")
+    site.sql("SELECT 1", **site.as_agent(site.secret("password")))
 
 
 def test_a_released_directory_catches_up(site):
@@ -237,14 +253,10 @@ def test_a_deployment_replaces_certificates_that_admit_no_login(site):
 
 def test_a_deployment_follows_a_password_that_was_changed_by_hand(site):
     site.deploy()
-    cert, key = (str(site.directory / f"certs/orders@n1.{end}") for end in ("crt", "key"))
-    login = {"user": "coord", "password": site.secret("password")}
+    change = "USER coord IDENTIFIED BY"
     if site.cluster.database == "postgres":
-        site.sql("ALTER ROLE coord PASSWORD 'by-hand'", **login, sslcert=cert, sslkey=key)
-    else:
-        site.sql(
-            "ALTER USER coord IDENTIFIED BY 'by-hand'", **login, ssl={"cert": cert, "key": key}
-        )
+        change = "ROLE coord PASSWORD"
+    site.sql(f"ALTER {change} 'by-hand'", **site.as_agent(site.secret("password")))
     wait_until_locked_out(site, *site.servers)
     assert "stays primary" in " ".join(site.run("switchover orders", 3).split())
     (site.directory / "services/orders/password").write_text("by-hand\n")
@@ -252,7 +264,14 @@ def test_a_deployment_follows_a_password_that_was_changed_by_hand(site):
     site.assert_replicates()
 
 
-def test_passwords_change_and_a_backup_is_restored(site):
+def test_passwords_change_and_a_backup_is_restored(site, monkeypatch):
+    def deploy_hosts(*arguments, real=databases.deploy_hosts, **options):
+        if site.cluster.database != "postgres":  # They take both passwords meanwhile.
+            for password in (before[0], site.secret()):
+                site.sql("SELECT 1", password=password)
+        return real(*arguments, **options)
+
+    monkeypatch.setattr(databases, "deploy_hosts", deploy_hosts)
     site.deploy()
     before = site.secret(), site.secret("password")
     site.sql("CREATE TABLE big AS SELECT repeat('x', 9000000) AS filler")
@@ -306,6 +325,64 @@ def test_a_lost_host_is_replaced_at_another_address(site):
     assert "still runs" in site.run("replace-host n2 127.0.0.4", 1)
     assert not re.search(r"127\.0\.0\.2|member_lost", site.run("status -o json"))
     site.assert_replicates()
+
+
+def suspend(site, name):
+    """Stops the host's processes, whose connections stay open. Returns a function to resume."""
+    site.hosts.systemctl(name, "stop", f"coordd@{name}.service")  # Its successor needs the ports.
+    site.hosts.signal(name, signal.SIGSTOP)
+    (site.hosts.folder / f"127.0.0.{name[1]}").unlink()
+    return partial(site.hosts.signal, name, signal.SIGCONT)
+
+
+def test_a_replaced_standby_confirms_no_commit_when_it_returns(site):
+    site.deploy(strict=True)
+    if site.run("role orders").strip() == "n2":
+        site.eventually("switchover orders")
+        wait_for(lambda: "streaming" in site.run("member list orders"))
+    resume = suspend(site, "n2")
+    site.hosts.add("new", "127.0.0.4")
+    # The two machines share their ports and a process table.
+    file, site.servers["n2"] = (
+        site.directory / "services/orders/hosts/n2/agent.toml",
+        site.cluster.c,
+    )
+    file.write_text(file.read_text().replace(str(site.cluster.b.port), str(site.cluster.c.port)))
+    edit(file, "/n2-", "/new-")
+    assert "warning" not in site.eventually("replace-host n2 127.0.0.4")
+    site.hosts.systemctl("new", "stop", "coord-agent@orders.service")
+    log = site.hosts.path("n2", "/run/units/coord-agent@orders.service.log")
+    log.write_text("")
+    resume()
+    with ThreadPoolExecutor() as pool:
+        commit = pool.submit(site.sql, "INSERT INTO t VALUES (7)", on="n1")
+        wait_for(lambda: commit.done() or re.search(REFUSED_LOGIN, log.read_text()))
+        is_confirmed_by_the_former_machine = commit.done()
+        site.hosts.systemctl("new", "restart", "coord-agent@orders.service")
+        commit.result()
+    assert not is_confirmed_by_the_former_machine
+    site.eventually("switchover orders")
+    assert site.sql("SELECT n FROM t ORDER BY n") == [1, 7]
+
+
+@pytest.mark.parametrize("state", ["running", "lost"])
+def test_only_the_removal_of_a_lost_host_changes_the_password(site, state):
+    site.deploy()
+    before = site.secret("password")
+    if site.run("role orders").strip() == "n2":
+        site.eventually("switchover orders")
+    resume = suspend(site, "n2") if state == "lost" else None
+    if resume:  # A server that still listens is refused.
+        polling.wait_for(lambda: "still answers" in site.run("remove-host n2 --yes", 1))
+        site.run("member remove orders n2")
+    assert "warning" not in site.eventually("remove-host n2 --yes")
+    assert (site.secret("password") == before) == (state == "running")
+    assert len(site.secret("password").split()) == 1
+    if resume:
+        log = site.hosts.path("n2", "/run/units/coord-agent@orders.service.log")
+        resume()
+        wait_for(lambda: re.search(REFUSED_LOGIN, log.read_text()))
+    site.sql("INSERT INTO t VALUES (2)")
 
 
 @POSTGRES

@@ -14,6 +14,7 @@ from coord.deployment.edits import all_or_nothing
 from coord.deployment.host_removal import remove_host_files
 from coord.deployment.plan import Action, HostPlan, Step
 from coord.deployment.removal import remove_service
+from coord.deployment.rollout.agents_password import lock_out
 from coord.deployment.rollout.gate import HealthGate, Status
 from coord.deployment.rollout.host_removal import HostRemoval
 from coord.deployment.rollout.session import _replace_revoked
@@ -216,3 +217,19 @@ def test_another_machine_at_the_hosts_address_is_left_alone(template, recorded):
     removal = HostRemoval(site, "n3", {})
     removal._connect(gate_with())
     assert removal._survey is None
+
+
+@pytest.mark.parametrize("obstacle", ["by_hand would not get", "its password_file", "two lines"])
+def test_no_password_changes_that_a_member_would_not_get(shop, obstacle):
+    folder = shop / "services/db"
+    members = ["n1", "n2", "n3", *["by_hand"] * ("by_hand" in obstacle)]
+    if "password_file" in obstacle:
+        (folder / "hosts/n2/password").write_text("its own\n")
+    if "two lines" in obstacle:
+        (folder / "password").write_text("old\nnew\n")
+    before, gate = (folder / "password").read_text(), gate_with(*({"id": one} for one in members))
+    gate.wait = Mock()
+    site = SimpleNamespace(directory=shop, load=lambda: load(shop))
+    (warning,) = lock_out(site, gate, {("db", "n3")}, ["n3"])
+    assert obstacle in warning
+    assert (folder / "password").read_text() == before

@@ -306,14 +306,41 @@ def test_a_database_is_not_removed_while_a_program_uses_it(shop):
     assert "web uses orders" in coordctl(shop.directory, "service remove orders --yes", code=2)
 
 
-@pytest.mark.parametrize("has_new_password", [False, True])
+def rollout_of(shop, *written, running=True):
+    """For hosts that lack only the files with these names."""
+    hosts = []
+    for host in load(shop.directory).hosts:
+        plan = plan_host(host, Survey({"host": FACTS}), PACKAGE, "", 0)
+        for step in plan.steps:
+            step.running, step.enable = running, False
+            step.write = [file for file in step.write if file.path.endswith(written)]
+            step.action = Action.RESTART if step.unit.group == "web" else Action.RELOAD
+            if step.unit.kind != "agent":
+                step.action = Action.NONE
+        hosts.append(HostChanges(None, plan, PACKAGE, {}))
+    return Rollout(None, None, hosts, None, yes=True)
+
+
+@pytest.mark.parametrize(
+    ("running", "order"),
+    [
+        (False, ["agent orders", "router orders", "agent web"]),
+        (True, ["router orders", "agent web", "agent orders"]),
+    ],
+)
 def test_a_database_is_deployed_before_its_programs_unless_they_need_a_new_password(
-    shop, has_new_password
+    shop, running, order
 ):
     shop.write("agent.d/orders.conf", USES_ORDERS)
-    plan = shop.plan()
-    for step in plan.steps:
-        step.running, step.action = has_new_password, Action.RELOAD
-    rollout = Rollout(None, None, [HostChanges(None, plan, PACKAGE, {})], None, yes=False)
-    order = [task.step.unit.group for stage in rollout._stages() for task in stage]
-    assert order == ["orders", "orders", "web"][:: -1 if has_new_password else 1]
+    stages = rollout_of(shop, "app-password", "orders.env", running=running)._stages()
+    units = (task.step.unit for stage in stages for task in stage)
+    assert [*dict.fromkeys(f"{unit.kind} {unit.group}" for unit in units)] == order
+
+
+@pytest.mark.parametrize("other_change", [(), ("web.py",)])
+def test_standbys_restart_together_only_if_nothing_but_the_password_changes(shop, other_change):
+    shop.write("agent.d/orders.conf", USES_ORDERS)
+    shop.write("web.py", "")
+    rollout = rollout_of(shop, "app-password", "orders.env", *other_change)
+    steps = [step for _, step in rollout._tasks if step.unit.group == "web"]
+    assert {*map(rollout._needs_only_password, steps)} == {not other_change}

@@ -21,7 +21,8 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
 
     Give ADDRESS if the new machine has another one. The command refuses while the old host's node
     or members still run, and if the new machine already has the node's files. The new machine's
-    services get new certificates and access rules, so the old machine can no longer join them.
+    services get new certificates and access rules, and its databases a new password for their
+    agents, so the old machine can neither join nor replicate.
 
     \b
     Examples:
@@ -37,6 +38,7 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
     from coord.deployment.layout import REPLACING_FILE
     from coord.deployment.new_host import parse_host
     from coord.deployment.replacement import move_host
+    from coord.deployment.rollout.agents_password import lock_out
     from coord.deployment.rollout.session import deploy_hosts, plan_hosts
     from coord.deployment.rollout.site import refuse, select_hosts
 
@@ -65,10 +67,12 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
                 surveys[one].facts.get("file") for one in surveys if one.name == name
             )
             own = [one for one in identities.in_use(site.directory) if one.host == name]
-            notes = identities.replace_identities(
-                edits, site.directory, own if is_blank or not continues else ()
-            )
+            revokes = is_blank or not continues
+            notes = identities.replace_identities(edits, site.directory, own if revokes else ())
             record.write_text(arguments)
+        if revokes:  # Before the successor has the old machine's names in the databases.
+            gate.nodes.discard(name)
+            notes += lock_out(site, gate, {(u.group, u.member) for u in old.units}, [name])
         if node and is_new:
             new = load(deployment.config_path).node(name)
             request = AddNodeRequest(
@@ -101,9 +105,9 @@ def remove_host(
     """Take a running or lost host out of the cluster.
 
     Switches its primaries over, stops its services, removes its members and its node, revokes its
-    access rules, and deploys the directory without it. It refuses if the other nodes would have no
-    majority, or if the host may have commits that no other has. After a failure, run it again to
-    continue.
+    access rules, and deploys the directory without it. A lost host's databases get a new password
+    for their agents. It refuses if the other nodes would have no majority, or if the host may have
+    commits that no other has. After a failure, run it again to continue.
 
     \b
     Examples:

@@ -114,4 +114,5 @@ def _describe(result: dict[str, Any]) -> Iterator[str]:
         yield "These have not joined, and follow when `coordctl deploy` restarts them:"
         yield from (f"  {one['unit']} on {one['host']}" for one in behind)
     yield ""
+    yield from (wrap(f"warning: {one}") for one in result["warnings"])
     yield "Once every database has a primary, finish with: coordctl deploy"

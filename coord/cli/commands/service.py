@@ -204,10 +204,8 @@ def password(settings: CliSettings, name: str, account: str) -> None:
       coordctl service password orders agents
     """
     from coord.cli.site import open_site
-    from coord.deployment.rollout.databases import (
-        change_agents_password,
-        change_application_password,
-    )
+    from coord.deployment.rollout.agents_password import change_agents_password
+    from coord.deployment.rollout.databases import change_application_password
 
     is_own = account == "agents"
     (change_agents_password if is_own else change_application_password)(open_site(settings), name)

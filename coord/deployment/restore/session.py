@@ -36,10 +36,12 @@ from coord.deployment.restore.record import (
 )
 from coord.deployment.restore.sources import COORDCTL, Source, from_disk, from_node
 from coord.deployment.restore.steps import RestoreRollout
+from coord.deployment.rollout.agents_password import lock_out
+from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.session import record_deployment, refuse_to_undo
 from coord.deployment.rollout.site import Site, refuse, select_hosts
 from coord.deployment.ssh import Connection, HostError, NeedsPassword
-from coord.deployment.survey import CLUSTER_FILE, Survey, ask
+from coord.deployment.survey import CLUSTER_FILE, MemberName, Survey, ask
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import split_address
 from coord.system import SystemClock
@@ -347,6 +349,7 @@ class Restore:
             gate.timeout_s += self._judge(chosen, old).quiet_ms / 1000
             rollout.await_old_leases()
             behind = rollout.mark_those_behind()
+            warnings = lock_out(site, gate, self._lost_members(gate))
             assert gate.status is not None
             groups = [one for one in gate.status.groups if one.condition == "no_primary"]
         newest = max((chosen, *old), key=lambda one: one.rank).state
@@ -361,7 +364,15 @@ class Restore:
             "epoch": record.epoch,
             "waiting": waiting,
             "need_deploy": behind,
+            "warnings": warnings,
         }
+
+    def _lost_members(self, gate: HealthGate) -> set[MemberName]:
+        """The directory no longer has those of a host without a new machine."""
+        lost, groups = self._record.lost, gate.status.groups if gate.status else ()
+        units = (unit for host in self._surveys if host.name in lost for unit in host.units)
+        listed = {(group.name, one.id) for group in groups for one in group.members}
+        return {(u.group, u.member) for u in units} | {one for one in listed if one[1] in lost}
 
     def _write_data(self, host: Host) -> None:
         """Restores a host's data, unless its new cluster has already run."""

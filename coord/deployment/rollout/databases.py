@@ -17,25 +17,23 @@ from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.git import IGNORED
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
 from coord.deployment.model import Host, Unit
-from coord.deployment.rollout.gate import HealthGate, NotHealthy
+from coord.deployment.rollout.gate import NotHealthy
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts
 from coord.deployment.rollout.site import Site, refuse
 from coord.deployment.service_texts import APP_PASSWORD, IGNORED_SECRETS, scram_secret
 from coord.deployment.ssh import HostError
 from coord.deployment.survey import ask
-from coord.errors import ConfigError, NotFound, Unavailable
+from coord.errors import NotFound, Unavailable
 from coord.system import SystemRandomSource
 
 BACKUP_RETRIES = 3
 ELECTION_S = 10.0
 """Time to elect a leader, which may be lost too."""
-REPLAY_S = 3.0
-"""Until the standbys have reported that they still follow."""
 
 
 def open_database(site: Site, service: str, name: str = "", *, lock: bool = True) -> Database:
     """On the service's primary."""
-    agents = _agents(site, service)
+    agents = database_agents(site, service)
     with closing(site.gate()) as gate:
         gate.begin(())
         for host, unit in agents.items():
@@ -104,7 +102,8 @@ def secure_service(site: Site, name: str, *, yes: bool) -> None:
         if tls.has_begun:
             tls.issue_certificates(edits)
         if steps and tls.kind == "postgres":
-            refuse([*filter(None, (_own_rules(site, *one) for one in _agents(site, name).items()))])
+            agents = database_agents(site, name).items()
+            refuse([*filter(None, (_own_rules(site, *one) for one in agents))])
         if not yes:
             refusal = ", and then refuse its clients that use no TLS" * bool(steps)
             site.console.confirm(f"Switch {name} over where needed{refusal}?")
@@ -127,41 +126,21 @@ def secure_service(site: Site, name: str, *, yes: bool) -> None:
         deploy_hosts(site, yes=yes)
 
 
-def change_agents_password(site: Site, service: str) -> None:
-    """The three steps of docs/reference/security.md."""
-    members = {(service, unit.member) for unit in _agents(site, service).values()}
-    file = site.directory / ServicePaths(service).source / "password"
-    pending, lines = file.with_name(".new-password"), read_text(file).strip().splitlines()
-    if len(lines) != 1 and not pending.exists():
-        raise ConfigError(f"{file} must have one line: finish the change that was begun by hand")
-    deploy_hosts(site)
-    with closing(site.gate()) as gate:
-        gate.members = members
-        gate.wait()
-        new = _pending_password(site, service, pending)
-        old = [line for line in lines if line != new]
-        for step in ([*old, new], [new, *old], [new])[lines[0] == new :]:
-            # A standby of PostgreSQL has the old password until it has replayed the change.
-            gate.wait(lambda: (_why_behind(gate, one) for one in members), hold_s=REPLAY_S)
-            with all_or_nothing() as edits:
-                edits.replace(file, "".join(f"{line}\n" for line in step))
-            deploy_hosts(site)
-    pending.unlink()
-
-
 def change_application_password(site: Site, service: str) -> None:
-    """Changes the password. Until the server has it, its file is not deployed."""
-    _agents(site, service)
+    """Until the server has the new password, its file is not deployed. MariaDB and MySQL also
+    accept the old one until the deployment has ended. PostgreSQL keeps only one."""
+    database_agents(site, service)
     folder = site.directory / ServicePaths(service).source
     old, pending = read_text(folder / APP_PASSWORD).strip(), folder / f".new-{APP_PASSWORD}"
-    deploy_hosts(site)
-    database, new = open_database(site, service), _pending_password(site, service, pending)
+    is_continued = pending.exists() and read_text(pending) == old
+    deploy_hosts(site, yes=is_continued)
+    database, new = open_database(site, service), pending_password(site, service, pending)
     secret = scram_secret(new)
     site.console.log("changing the password; if that fails, run this command again")
     if database.kind == "postgres":
         database.execute(f"ALTER ROLE \"{database.name}\" PASSWORD '{secret}'")
-    else:
-        database.execute(f"ALTER USER `{database.name}` IDENTIFIED BY '{new}'")
+    elif not is_continued:
+        database.execute(_accept_both(database, old, new))
     stored = re.compile(rf"""("{database.name}"[^"\n]*?["'])SCRAM-SHA-256\$[^"']+""")
     with all_or_nothing() as edits:
         for path in (folder / "first.sql", folder / "users.txt"):
@@ -169,11 +148,26 @@ def change_application_password(site: Site, service: str) -> None:
                 text = read_text(path).replace(f"BY '{old}'", f"BY '{new}'")
                 edits.replace(path, stored.sub(rf"\g<1>{secret}", text))
         edits.replace(folder / APP_PASSWORD, f"{new}\n")
-    pending.unlink()
     deploy_hosts(site, yes=True)  # A program that is not restarted could no longer log in.
+    if database.kind != "postgres":
+        only = "DISCARD OLD PASSWORD" if database.kind == "mysql" else f"IDENTIFIED BY '{new}'"
+        open_database(site, service).execute(f"ALTER USER `{database.name}` {only}")
+    pending.unlink()
 
 
-def _agents(site: Site, service: str) -> dict[Host, Unit]:
+def _accept_both(database: Database, old: str, new: str) -> str:
+    """The SQL for MariaDB or MySQL. Someone may have chosen the old password."""
+    alter, escaped = f"ALTER USER `{database.name}`", re.sub(r"(['\\])", r"\1\1", old)
+    if database.kind == "mysql":  # The first statement undoes an interrupted run.
+        return (
+            f"{alter} IDENTIFIED BY '{escaped}'; "
+            f"{alter} IDENTIFIED BY '{new}' RETAIN CURRENT PASSWORD"
+        )
+    methods = (f"mysql_native_password USING PASSWORD('{one}')" for one in (new, escaped))
+    return f"{alter} IDENTIFIED VIA {' OR '.join(methods)}"
+
+
+def database_agents(site: Site, service: str) -> dict[Host, Unit]:
     agents = site.load().units(service, "agent")
     if not any(unit.database for unit in agents.values()):
         raise NotFound(f"deploy.toml has no service '{service}' that is a database")
@@ -186,11 +180,6 @@ def _own_rules(site: Site, host: Host, unit: Unit) -> str:
     return f"{host.name}: {path} was edited; add TLS by hand" if has_own_rules(text) else ""
 
 
-def _why_behind(gate: HealthGate, name: tuple[str, str]) -> str:
-    lag_s = gate.member(name).replication.lag_ms / 1000
-    return f"{'/'.join(name)} is {lag_s:.0f} s behind" if lag_s >= 1 else ""
-
-
 def _ignore_secrets(edits: Edits, site: Site, service: str) -> None:
     """The lists of an earlier release lack some patterns."""
     for folder, wanted in ((".", IGNORED), (ServicePaths(service).source, IGNORED_SECRETS)):
@@ -201,7 +190,7 @@ def _ignore_secrets(edits: Edits, site: Site, service: str) -> None:
             )
 
 
-def _pending_password(site: Site, service: str, file: Path) -> str:
+def pending_password(site: Site, service: str, file: Path) -> str:
     """A new password, or an interrupted run's."""
     if not file.exists():
         with all_or_nothing() as edits:

@@ -1,8 +1,9 @@
 """One run of `coordctl remove-host`.
 
-The order makes every interruption safe: move the primaries; stop the host's services; remove its
-members and its node; clear the host; and only then change the directory and deploy it. Each step
-looks at what is left to do, so a second run continues the first.
+The order makes every interruption safe: move the primaries; stop the host's services, or lock a
+lost one out of its databases; remove its members and its node; clear the host; and only then change
+the directory and deploy it. Each step looks at what is left to do, so a second run continues the
+first.
 """
 
 import tomllib
@@ -23,6 +24,7 @@ from coord.deployment.ports import OPEN
 from coord.deployment.recovery import recorded_name
 from coord.deployment.removal import UNDEPLOYED
 from coord.deployment.rollout import removal
+from coord.deployment.rollout.agents_password import databases_of, lock_out
 from coord.deployment.rollout.former_members import why_data_needed
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
@@ -217,11 +219,12 @@ class HostRemoval:
             own += [] if self._foreign_units() else ["remove coord"]
             notes += [f"{one} was installed by hand, and stays" for one in self._foreign_units()]
         else:
-            notes.append(
-                "coord cannot be stopped there, so its machine must be off: a database that is "
-                "only cut off from the nodes can still confirm commits"
-            )
-        cluster = [f"remove the member {m} from {g}" for g, m in self._known_members(gate)]
+            notes.append("coord cannot be stopped there, so its machine must be off")
+        cluster = [
+            f"change the password of the agents of {service}"
+            for service in databases_of(self._site, self._lost_members())
+        ]
+        cluster += [f"remove the member {m} from {g}" for g, m in self._known_members(gate)]
         cluster += [f"remove the node {name}"] * bool(gate.node(name))
         cluster += [f"revoke the access rule {identity}" for identity in self._rules]
         cluster += [f"take {name} out of the directory, and deploy that"] * self._deploys
@@ -244,6 +247,8 @@ class HostRemoval:
     def _carry_out(self, gate: HealthGate, *, delete_data: bool, yes: bool) -> list[str]:
         site, name, lines = self._site, self._name, []
         self._stop_services(gate)
+        absent = [name, *(host.name for host in self._silent)]
+        warnings = lock_out(site, gate, self._lost_members(), absent)
         self._remove_members(gate)
         if gate.look() and gate.node(name):
             gate.wait(lambda: [_why_node_needed(gate, name)])
@@ -263,6 +268,7 @@ class HostRemoval:
             self._remove_members(gate)  # A lost host may have returned before it lost its rules.
             (self._kept / UNDEPLOYED).unlink()
         kept = self._kept.relative_to(site.directory)
+        lines += [f"warning: {one}" for one in warnings]
         lines.append(f"Removed {name}. Its files are in {kept}/, which git ignores.")
         if self._host and not self._survey:
             lines.append("If its machine returns, run this command again to remove coord from it.")
@@ -317,6 +323,10 @@ class HostRemoval:
         """The hosts to deploy. Empty: all."""
         names = tuple(host.name for host in self._others if host not in self._silent)
         return names if self._silent else ()
+
+    def _lost_members(self) -> set[MemberName]:
+        """Those that cannot be stopped, until the directory records that they are dealt with."""
+        return self._members if self._edits_directory and not self._survey else set()
 
     def _remaining(self, group: str) -> list[Unit]:
         units = self._deployment.units(group, "agent")

@@ -9,7 +9,7 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.config.diff import Action as ConfigAction
 from coord.core.warnings import ReplicationCode
 from coord.deployment.changes import HostChanges
-from coord.deployment.layout import LAST_PRIMARY_FILE
+from coord.deployment.layout import LAST_PRIMARY_FILE, ServicePaths
 from coord.deployment.plan import Action, Step
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.interfaces import Cluster, Console
@@ -53,6 +53,8 @@ class Rollout:
         self._gate = gate
         self._yes = yes
         self._tasks = [Task(host, step) for host in hosts for step in host.plan.steps]
+        self._with_new_password = {s.unit.group for _, s in self._tasks if _has_new_password(s)}
+        """The databases whose application has got a new password."""
 
     def run(self, first_members: dict[str, str] | None = None) -> None:
         """Applies all steps, or raises CoordError. See last_primary.py for `first_members`."""
@@ -71,7 +73,10 @@ class Rollout:
             agents = [task for task in stage if task.step.unit.kind == "agent"]
             for service in dict.fromkeys(task.step.unit.instance for task in agents):
                 tasks = [task for task in agents if task.step.unit.instance == service]
-                self._deploy_agents(tasks, (first_members or {}).get(service, ""))
+                if all(self._needs_only_password(task.step) for task in tasks):
+                    self._pass_password_on(tasks)
+                else:
+                    self._deploy_agents(tasks, (first_members or {}).get(service, ""))
             self._deploy_routers([task for task in stage if task.step.unit.kind == "router"])
         for host in self._hosts:
             self._prepare(host)
@@ -79,15 +84,16 @@ class Rollout:
 
     def _stages(self) -> list[list[Task]]:
         """A database that a program uses comes first, with its routers, because the program may
-        need it in order to start. But if the database has a new password, the program cannot log in
-        until it has that too, so it comes first itself."""
+        need it in order to start. But a database's new password is needed most by its pooling
+        routers and then by its programs, which cannot log in without it."""
         tasks = [*self._needed("agent"), *self._needed("router")]
         used = {name for _, step in self._tasks for name in step.unit.uses}
-        with_new_password = {step.unit.group for _, step in tasks if _has_new_password(step)}
 
         def stage(task: Task) -> int:
-            group = task.step.unit.group
-            return 1 if group not in used else 2 if group in with_new_password else 0
+            unit = task.step.unit
+            if unit.group in self._with_new_password:
+                return 0 if unit.kind == "router" and task.step.verb == "update" else 2
+            return 0 if unit.group in used else 1
 
         return [[task for task in tasks if stage(task) == number] for number in range(3)]
 
@@ -209,7 +215,7 @@ class Rollout:
         tasks = [(task, task.step.trust_first) for task in self._tasks if task.step.trust_first]
         for task, bundle in tasks:
             self._say(task, f"adding a CA for {task.step.unit.name}")
-            task.host.replace_tls_files(task.step, bundle)
+            task.host.replace_credentials(task.step, bundle)
         if tasks:
             only_nodes = all(task.step.unit.kind == "node" for task, _ in tasks)
             sleep(REPORT_S if only_nodes else TLS_RELOAD_S)
@@ -226,7 +232,7 @@ class Rollout:
         if not files or task.step.verb != "restart":
             return False
         self._say(task, f"renewing the certificate of {task.step.unit.name}")
-        task.host.replace_tls_files(task.step, *files)
+        task.host.replace_credentials(task.step, *files)
         return True
 
     def _retire_authorities(self) -> None:
@@ -235,7 +241,7 @@ class Rollout:
             sleep(TLS_RELOAD_S)
         for task, bundle in tasks:
             self._say(task, f"removing a CA for {task.step.unit.name}")
-            task.host.replace_tls_files(task.step, bundle)
+            task.host.replace_credentials(task.step, bundle)
             self._gate.wait(hold_s=REPORT_S if task.step.unit.kind == "node" else 0)
 
     # ---- nodes ----
@@ -349,6 +355,35 @@ class Rollout:
         for host, step in tasks:
             host.finish(step)
         self._await_successors(groups)
+
+    def _needs_only_password(self, step: Step) -> bool:
+        """Whether a program with idle standbys has to restart for nothing but a new password."""
+        paths = ServicePaths(step.unit.group)
+        files = {paths.database_file(name) for name in self._with_new_password}
+        is_only_change = not (step.pending or step.remove or step.install_requirements)
+        written = {file.path for file in step.write}
+        return (
+            step.running and step.unit.idle_standbys and is_only_change and files >= written > set()
+        )
+
+    def _pass_password_on(self, tasks: list[Task]) -> None:
+        """Restarts all standbys at once, and then switches over. None could take over with the old
+        password, and the gate must not wait for a program that fails because of it."""
+        gate = self._gate
+        gate.members.difference_update(name for _, step in tasks for name in step.members)
+        gate.groups.pop(group := tasks[0].step.unit.group, None)
+        gate.wait()
+        owners = [t for t in tasks if self._owns(t.step) and not self._has_problem(t.step)]
+        others = [task for task in tasks if task not in owners]
+        for task in others:
+            self._apply(task)
+            self._restart(task)
+        self._await(others)
+        for task in owners:
+            self._restart_agent(task, [])
+        self._await(tasks, also=lambda: [gate.why_no_primary(group)])
+        for host, step in tasks:
+            host.finish(step)
 
     def _await_lineage(self, group: str, first: str, tasks: list[Task]) -> None:
         problem = f"{first} has the newest data of {group}, and must become its primary first"
@@ -567,6 +602,5 @@ class Rollout:
 
 
 def _has_new_password(step: Step) -> bool:
-    """Whether its database accepts that already. A pooling router first needs its list of users."""
-    names = {file.path.rpartition("/")[2] for file in step.write}
-    return step.running and APP_PASSWORD in names and "users.txt" not in names
+    """Whether it writes the application's password, which its database accepts already."""
+    return step.running and any(file.path.endswith(f"/{APP_PASSWORD}") for file in step.write)

@@ -96,13 +96,17 @@ class Hosts:
             log.write_text("")
         return [f"{host} {call}" for _, call, host in sorted(calls) if re.search(pattern, call)]
 
-    def close(self, *hosts):
-        """Destroys these hosts, or all."""
-        holders = [self.holders.pop(host) for host in hosts or list(self.holders)]
-        namespaces = {os.readlink(f"/proc/{one.pid}/ns/mnt") for one in holders}
+    def signal(self, host, number):
+        """To all processes of the host, apart from the one that holds its namespace."""
+        holder = Path(f"/proc/{self.holders[host].pid}")
+        namespace = os.readlink(holder / "ns/mnt")
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
-                if os.readlink(process / "ns/mnt") in namespaces:
-                    os.kill(int(process.name), signal.SIGKILL)
-        for holder in holders:
-            holder.communicate()
+                if process != holder and os.readlink(process / "ns/mnt") == namespace:
+                    os.kill(int(process.name), number)
+
+    def close(self, *hosts):
+        """Destroys these hosts, or all."""
+        for host in hosts or list(self.holders):
+            self.signal(host, signal.SIGKILL)
+            self.holders.pop(host).communicate()

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from coord.agent.databases.mysql.config.accounts import account_statements
+from coord.agent.databases.mysql.config.accounts import account_statements, replication_credentials
 from coord.agent.databases.mysql.config.configuration import (
     INIT_FILE,
     PID_FILE,
@@ -104,6 +104,8 @@ class Reloader:
         credentials_changed = (old.user, old.password) != (new.user, new.password)
         if credentials_changed or (self._settings.tls_cert and old.tls != new.tls):
             await self.update_accounts()
+            if credentials_changed:
+                await self._end_replication(old)
         elif not old.accounts_secured:
             try:
                 await self.update_accounts()
@@ -141,6 +143,19 @@ class Reloader:
             statements.insert(0, "SET GLOBAL super_read_only = OFF")
             statements.append("SET GLOBAL super_read_only = @@GLOBAL.read_only")
         await connections.query(socket, *statements, timeout_s=TIMEOUT_S)
+
+    async def _end_replication(self, old: Applied) -> None:
+        """Disconnects the replicas that have logged in with the old credentials. A machine that has
+        left could otherwise go on confirming commits."""
+        user, _ = replication_credentials(
+            replace(self._settings, role=old.user, password=old.password)
+        )
+        sessions = await self._connections.query(
+            self.socket(), "SHOW PROCESSLIST", timeout_s=TIMEOUT_S
+        )
+        for one in sessions:
+            if one["User"] == user and "Binlog" in one["Command"]:
+                await self._try(f"KILL {one['Id']}")  # It may have disconnected.
 
     async def _set_options(self, old: Options, new: Options) -> Options:
         """Return the options that are in effect afterwards."""

@@ -12,6 +12,7 @@ from coord.agent.databases.lineage.rules import PromotionStep
 from coord.agent.databases.postgres.config.configuration import DEFAULTS_CONF
 from coord.agent.databases.postgres.monitor import Context, Monitor
 from coord.agent.databases.postgres.replication import eligibility, slots, verify
+from coord.agent.databases.postgres.server import roles
 from coord.agent.databases.postgres.server.connections import sqlstate
 from coord.agent.databases.postgres.server.health import CANNOT_CONNECT_NOW, RecoveryProgress
 from coord.agent.databases.postgres.server.local import slot_of
@@ -469,3 +470,4 @@ class StandbyMonitor(Monitor):
             await self.follow(address)
         if own.streaming:
             await server.drop_former_slots(address)
+            await roles.end_earlier_replication(server)  # It would outlast a promotion.

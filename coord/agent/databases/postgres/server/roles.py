@@ -29,6 +29,10 @@ FUNCTIONS: Final = (
 MEMBERSHIPS: Final = {"pg_monitor": 13, "pg_checkpoint": 15, "pg_use_reserved_connections": 16}
 """Each with the first supported version that has it."""
 EXISTING: Final = "SELECT pg_is_in_recovery(), (SELECT rolsuper FROM pg_roles WHERE rolname = %s)"
+END_REPLICATION: Final = """
+SELECT pg_terminate_backend(pid) FROM pg_stat_replication
+WHERE starts_with(application_name, 'coord_') AND state <> 'backup'"""
+"""Ends the connections of members. Those that have the present password return at once."""
 CHECK_TIMEOUT_S: Final = 10
 
 
@@ -58,6 +62,14 @@ async def maintain(server: Server) -> None:
     if settings.other_password:
         await server.query(_alter(settings.role, "", settings.password))
         log.info("%s has the password in the first line of password_file", settings.role)
+    await end_earlier_replication(server)
+
+
+async def end_earlier_replication(server: Server) -> None:
+    """During a change of a password, ends the replication that may have begun with the old one.
+    A machine that has left could otherwise go on confirming commits. Raises Unavailable."""
+    if server.settings.other_password or server.settings.other_replication_password:
+        await server.query(END_REPLICATION)
 
 
 async def check_replication_role(settings: Postgres) -> list[Finding]:
