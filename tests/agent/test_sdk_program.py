@@ -10,8 +10,10 @@ import pytest
 
 import coord
 from coord.agent.earlier_session import SILENCE_S
+from coord.api.v1.admin_pb2 import GetGroupRequest
 from coord.client.witness import ask
 from coord.daemon.local import LocalCluster
+from tests.support.cluster.failsafe import admin
 from tools.harness.processes import kill_with_descendants
 from tools.polling import eventually
 
@@ -96,6 +98,22 @@ async def test_a_live_session_at_another_address_delays_no_start(tmp_path):
         async with other, sdk_agent(tmp_path, cluster.endpoints[0]) as log:
             await eventually(log)
             assert other.is_primary()
+
+
+@pytest.mark.extended
+async def test_status_warns_of_a_program_that_asks_for_the_id_of_a_live_member(tmp_path):
+    async def is_shared():
+        found = await admin(cluster, "GetGroup", GetGroupRequest(name="payments"))
+        return any(one.code == "member_id_shared" for one in found.group.warning_details)
+
+    (tmp_path / "program.py").write_text(CRASHING)
+    async with LocalCluster(tmp_path / "cluster") as cluster:
+        other = coord.Member("payments", "a", endpoints=cluster.endpoints, address="127.0.0.2:9001")
+        async with other:
+            assert not await is_shared()
+            async with sdk_agent(tmp_path, cluster.endpoints[0], "python3 program.py"):
+                await eventually(is_shared)
+                assert other.is_primary()
 
 
 @pytest.mark.extended

@@ -58,13 +58,14 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path, monkeypatch):
+def site(request, tmp_path, monkeypatch):
+    addresses = getattr(request, "param", ADDRESSES)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setattr(package, "build_package", cache(package.build_package))
     monkeypatch.setattr(gate, "CALL_TIMEOUT_MS", 4000)
-    coordctl(tmp_path, f"init shop {' '.join(ADDRESSES)}")
+    coordctl(tmp_path, f"init shop {' '.join(addresses)}")
     reservation, first = _reserve_ports()
-    site = Site(tmp_path / "shop", Hosts(tmp_path, ADDRESSES))
+    site = Site(tmp_path / "shop", Hosts(tmp_path, addresses))
     with reservation:
         try:
             site.run("service add job -- sleep 600")
@@ -123,6 +124,18 @@ def test_a_lost_host_stays_out_until_it_is_added_again(site):
     assert "job@n3 is revoked" in site.run("deploy")
     assert '"job@n3"' not in (site.directory / "cluster.toml").read_text()
     site.run("switchover job --to n3")
+
+
+@pytest.mark.parametrize("site", [[*ADDRESSES, "127.0.0.4", "127.0.0.5"]], indirect=True)
+def test_two_lost_hosts_of_five_leave_one_after_the_other(site):
+    for name in ("n4", "n5"):
+        site.switch_off(name)
+    wait_for(lambda: site.members()["n5"] != "live", ignoring=AssertionError)
+    assert "no majority" in site.run("remove-host n3 --yes", 1)
+    assert "n4 does not answer" in site.run("remove-host n5 --yes")
+    site.run("remove-host n4 --yes")
+    assert site.members() == dict.fromkeys(("n1", "n2", "n3"), "live")
+    assert site.run("deploy").endswith(") Nothing to change.")
 
 
 def test_a_replaced_machine_stays_out_while_its_successor_is_down(site):
