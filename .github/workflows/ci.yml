@@ -34,7 +34,7 @@ jobs:
           persist-credentials: false
       - name: Let root run git in the runner's checkout
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      # For MySQL, grpcurl, actionlint, and the versions of Go and staticcheck that Debian lacks.
+      # For MySQL, grpcurl, actionlint, and the versions of Go, Node.js and staticcheck that Debian lacks.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

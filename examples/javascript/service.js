@@ -2,28 +2,20 @@
 
 'use strict'
 
-const { endpoints, credentials, token, cluster } = require('./environment')
-const { Member } = require('./member')
+const { once } = require('node:events')
+const { Client, configFromEnv } = require('coordSDK')
 
-const name = process.argv[2]
-let lastError = null
+const id = process.argv[2]
 
-const member = new Member('payments', name, {
-  endpoints,
-  credentials,
-  token,
-  cluster,
-  onError: (error) => {
-    if ((error.code ?? error.message) !== lastError) console.error(`${name} retries after: ${error.message}`)
-    lastError = error.code ?? error.message
-  },
-  onPromote: (term) => console.log(`${name} is primary, term ${term}`),
-  onDemote: async (term, why) => console.log(`${name} is no longer primary: ${why}`)
-})
-
-for (const signal of ['SIGINT', 'SIGTERM']) {
-  process.once(signal, async () => {
-    await member.leave()
-    process.exit()
-  })
+async function work ({ term, signal }) {
+  console.log(`${id} is primary, term ${term}`)
+  await once(signal, 'abort')
+  console.log(`${id} is no longer primary: ${signal.reason.message}`)
 }
+
+const stopping = new AbortController()
+for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => stopping.abort())
+
+process.env.COORD_ENDPOINTS ||= '127.0.0.1:7101'
+const client = new Client({ ...configFromEnv(), tokenFile: process.env.COORD_TOKEN_FILE })
+client.run({ group: 'payments', id, signal: stopping.signal }, work).finally(() => client.close())

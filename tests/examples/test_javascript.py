@@ -1,11 +1,10 @@
-"""The JavaScript example, which uses grpc-js and tracks its own lease."""
+"""The member in examples/javascript, which uses grpc-js and tracks its own lease."""
 
 import asyncio
 import os
 import re
 import shutil
 import signal
-import subprocess
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import timedelta
 from pathlib import Path
@@ -19,8 +18,8 @@ from coord.config.certs import create_authority, issue
 from coord.daemon.local import LocalCluster, spawn
 from tests.support.client.scripted_nodes import ScriptedNodes
 from tests.support.cluster.routes import ROUTES, open_route
+from tests.support.node_sdk import install_newest_node, install_released_example
 from tests.support.requirements import unavailable
-from tools.conformance.clients import install_javascript
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -44,7 +43,7 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A copy of the example, with its packages installed."""
     if not (NODE and shutil.which("npm")):
         unavailable("no Node.js or npm: scripts/setup installs them")
-    return install_javascript(tmp_path_factory.mktemp("javascript"))
+    return install_released_example(tmp_path_factory.mktemp("javascript"))
 
 
 @pytest.fixture(
@@ -53,12 +52,7 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def nodejs(request, tmp_path_factory):
     if request.param == "installed":
         return NODE
-    if not shutil.which("micromamba"):
-        unavailable("needs micromamba, to install the newest Node.js from conda-forge")
-    prefix = tmp_path_factory.mktemp("nodejs") / "newest"
-    options = ("--yes", "--quiet", "--override-channels", "--channel", "conda-forge")
-    subprocess.run(["micromamba", "create", *options, "--prefix", prefix, "nodejs"], check=True)
-    return str(prefix / "bin/node")
+    return install_newest_node(tmp_path_factory.mktemp("nodejs"))
 
 
 @pytest.mark.parametrize(

@@ -10,6 +10,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 FEATURES = ("exit-by-deadline", "locks", "node-list")
 """What an executable can name in its line `supports`."""
+NPM_OPTIONS = ("--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts")
+NPM_OUTPUT = shutil.ignore_patterns("node_modules", "dist", "generated", "*.tgz")
 
 
 class BadExecutable(Exception):
@@ -33,6 +35,8 @@ def prepare(argument: str, folder: Path) -> Client:
             command = [sys.executable, "-P", str(Path(__file__).with_name("python_member.py"))]
         case "javascript":
             command = ["node", str(install_javascript(folder) / "conformance.js")]
+        case "node":
+            command = ["node", str(install_node(folder) / "conformance.mjs")]
         case "go":
             command = [build_go(ROOT / "sdk/go", folder)]
         case _:
@@ -55,12 +59,25 @@ def build_go(sdk: Path, folder: Path) -> str:
 def install_javascript(folder: Path) -> Path:
     """Returns a copy of the JavaScript example, with its packages installed."""
     example = folder / "examples/javascript"
-    shutil.copytree(ROOT / "examples/javascript", example)
+    shutil.copytree(ROOT / "examples/javascript", example, ignore=NPM_OUTPUT)
     (folder / "proto").symlink_to(ROOT / "proto")
-    _build(
-        example, "npm", "install", "--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts"
-    )
+    _build(example, "npm", "install", *NPM_OPTIONS)
     return example
+
+
+def install_node(folder: Path) -> Path:
+    """Returns a project that has the Node.js SDK from `npm pack`, and the SDK's executable."""
+    checkout, project = folder / "node-checkout", folder / "node-project"
+    sdk = shutil.copytree(ROOT / "sdk/node", checkout / "sdk/node", ignore=NPM_OUTPUT)
+    (checkout / "proto").symlink_to(ROOT / "proto")
+    project.mkdir()
+    (project / "package.json").write_text('{"private": true}')
+    _build(sdk, "npm", "ci", "--include=dev", *NPM_OPTIONS)
+    _build(sdk, "npm", "pack", "--ignore-scripts=false", "--pack-destination", str(project))
+    _build(project, "npm", "install", *NPM_OPTIONS, *map(str, project.glob("*.tgz")))
+    shutil.copy(sdk / "test/conformance.mjs", project)
+    shutil.rmtree(checkout)
+    return project
 
 
 def _find(program: str) -> str:

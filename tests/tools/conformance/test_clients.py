@@ -21,8 +21,12 @@ needs = pytest.mark.needs
         pytest.param(["python"], OTHER_FAULTS, id="python"),
         pytest.param(["javascript"], OTHER_FAULTS, id="javascript", marks=needs("npm")),
         pytest.param(["go"], OTHER_FAULTS, id="go", marks=needs("go")),
+        pytest.param(["node"], OTHER_FAULTS, id="node", marks=needs("npm")),
         pytest.param(
-            ["python", "javascript", "go"], NODE_FAULTS, id="nodes", marks=needs("npm", "go")
+            ["python", "javascript", "go", "node"],
+            NODE_FAULTS,
+            id="nodes",
+            marks=needs("npm", "go"),
         ),
     ],
 )

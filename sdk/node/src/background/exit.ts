@@ -1,0 +1,64 @@
+// Rule 13: ends the process and its descendants. Any step may block, so they share a time limit.
+
+import { write } from 'node:fs'
+import { createRequire } from 'node:module'
+
+import { stopDescendants } from '../children'
+import { EXIT_STATUS, Gate } from '../exit'
+import { within } from '../signals'
+
+/** Once it is set, no session acts any more. */
+export let exiting = false
+
+export interface Exit {
+  /** The time until the deadline. It is negative after a freeze. */
+  leftMs: number
+  text: string
+  /** Asks the application's thread to log the text and to exit when the gate is open. */
+  announce(gate: Int32Array): void
+  /** Tells the nodes why. */
+  report(): Promise<unknown>
+}
+
+export async function exit(plan: Exit): Promise<void> {
+  exiting = true
+  const limit = plan.leftMs > 0 ? Math.min(plan.leftMs * 0.75, 1000) : 200
+  const began = performance.now()
+  const until = (part: number): number => began + part * limit - performance.now()
+  const gate = new Int32Array(new SharedArrayBuffer(4))
+  plan.announce(gate)
+  const reported = plan.report()
+  const killDescendants = stopDescendants()
+  await within(Math.max(0, until(0.25)), reported)
+  Atomics.wait(gate, 0, Gate.Asked, Math.max(0, until(0.25)))
+  const blocked = Atomics.load(gate, 0) === Gate.Asked
+  if (blocked) {
+    const note = 'the event loop does not respond'
+    await within(
+      Math.max(0, until(0.5)),
+      new Promise((done) => write(2, `${plan.text} note="${note}"\n`, done)),
+    )
+    interrupt()
+  }
+  killDescendants()
+  Atomics.store(gate, 0, Gate.Open)
+  Atomics.notify(gate, 0)
+  Atomics.wait(gate, 0, Gate.Open, Math.max(0, until(1)))
+  process.kill(process.pid, 'SIGKILL')
+}
+
+/**
+ * Has the main thread exit in the middle of its JavaScript. That gives the usual status, and works in
+ * the first process of a container, which cannot kill itself. It opens no port.
+ */
+function interrupt(): void {
+  try {
+    const inspector = createRequire(__filename)('node:inspector') as typeof import('node:inspector')
+    const session = new inspector.Session()
+    session.connectToMainThread()
+    session.post('Runtime.evaluate', { expression: `process.exit(${EXIT_STATUS})` })
+    session.disconnect()
+  } catch {
+    // Node.js was built without the inspector, or denies its use.
+  }
+}
