@@ -343,6 +343,7 @@ class _MultiplexedStream:
                 for member_stream, acks in acks_by_member.items():
                     own = member_pb2.SessionResponse(acks=member_pb2.Acks(acks=acks))
                     own.acks.most_nodes_busy = response.acks.most_nodes_busy
+                    own.acks.heartbeat_steps = response.acks.heartbeat_steps
                     # Several members would send more messages if each had its own pace.
                     own.acks.overloaded = response.acks.overloaded and len(self.member_streams) == 1
                     if own.acks.overloaded:

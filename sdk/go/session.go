@@ -177,6 +177,7 @@ func (s *session) loop(result chan<- error) {
 	for leftAt, endAt := lease.Time(0), lease.Never; s.client.alive.Err() == nil; {
 		now := s.client.clock.Now()
 		s.attemptIfDue(now)
+		s.machine.WallOffset = time.Duration(time.Now().UnixNano()) - now
 		out := s.machine.Step(now)
 		s.directWork(out)
 		if out.Left && leftAt == 0 {

@@ -209,16 +209,18 @@ class SlotTerm(_message.Message):
     def __init__(self, slot: _Optional[int] = ..., term: _Optional[int] = ...) -> None: ...
 
 class Acks(_message.Message):
-    __slots__ = ("acks", "overloaded", "most_nodes_busy", "election_reserve")
+    __slots__ = ("acks", "overloaded", "most_nodes_busy", "election_reserve", "heartbeat_steps")
     ACKS_FIELD_NUMBER: _ClassVar[int]
     OVERLOADED_FIELD_NUMBER: _ClassVar[int]
     MOST_NODES_BUSY_FIELD_NUMBER: _ClassVar[int]
     ELECTION_RESERVE_FIELD_NUMBER: _ClassVar[int]
+    HEARTBEAT_STEPS_FIELD_NUMBER: _ClassVar[int]
     acks: _containers.RepeatedCompositeFieldContainer[Ack]
     overloaded: bool
     most_nodes_busy: bool
     election_reserve: _duration_pb2.Duration
-    def __init__(self, acks: _Optional[_Iterable[_Union[Ack, _Mapping]]] = ..., overloaded: bool = ..., most_nodes_busy: bool = ..., election_reserve: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    heartbeat_steps: int
+    def __init__(self, acks: _Optional[_Iterable[_Union[Ack, _Mapping]]] = ..., overloaded: bool = ..., most_nodes_busy: bool = ..., election_reserve: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat_steps: _Optional[int] = ...) -> None: ...
 
 class Ack(_message.Message):
     __slots__ = ("session_id", "sequence")

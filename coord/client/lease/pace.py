@@ -16,6 +16,8 @@ class Pace:
         self.overloaded = False
         self.reserve_ms: int | None = None
         """The time that an election may take. None unless the node has said so."""
+        self.step_ms = 0
+        """See `cadence.requested_step_ms`."""
         self._renewed_at = MemberMs(0)
         """When the newest acknowledged heartbeat was sent."""
         self._answer_ms = 0
@@ -43,7 +45,7 @@ class Pace:
             self._standby_ms(lease_ms) if stops_at is None else self._primary_ms(stops_at - since)
         )
         if wall_offset_ms is not None:
-            wait_ms = overload_wait_ms(int(since) + wall_offset_ms, wait_ms, lease_ms)
+            wait_ms = overload_wait_ms(int(since) + wall_offset_ms, wait_ms, lease_ms, self.step_ms)
         return since + wait_ms
 
     def _standby_ms(self, lease_ms: int) -> int:

@@ -2,8 +2,9 @@
 
 from collections.abc import Callable
 from typing import NamedTuple
+from zlib import crc32
 
-from coord.client.lease.cadence import heartbeat_wait_ms
+from coord.client.lease.cadence import heartbeat_wait_ms, requested_step_ms
 from coord.client.lease.pace import Pace
 from coord.interfaces import MemberMs
 
@@ -35,6 +36,10 @@ class HeartbeatSchedule:
         """When a heartbeat last reported terms as taken."""
         self._wall_offset_ms: int | None = None
         """How far the wall clock is ahead of the member's, once known. See `cadence.py`."""
+        self.steps = 0
+        """The latest `Acks.heartbeat_steps`."""
+        self._turn = 0
+        """Chooses this member's step among those."""
         self._pace = Pace()
 
     def next_at(self, work: Callable[[], WorkFacts]) -> MemberMs:
@@ -51,8 +56,8 @@ class HeartbeatSchedule:
     def set_overloaded(self, overloaded: bool, reserve_ms: int | None) -> None:
         self._pace.overloaded, self._pace.reserve_ms = overloaded, reserve_ms
 
-    def begin_session(self, first_at: MemberMs) -> None:
-        self._pace = Pace()
+    def begin_session(self, first_at: MemberMs, session: bytes = b"") -> None:
+        self._pace, self._turn = Pace(), crc32(session)
         self.send_at(first_at)
 
     def send_at(self, at_ms: MemberMs) -> None:
@@ -78,7 +83,9 @@ class HeartbeatSchedule:
         if hedge and not self._pace.overloaded:
             return None
         if self._wall_offset_ms is not None:
-            interval_ms = heartbeat_wait_ms(int(now) + self._wall_offset_ms, interval_ms)
+            wall_ms = int(now) + self._wall_offset_ms
+            self._pace.step_ms = requested_step_ms(interval_ms, self.steps)
+            interval_ms = heartbeat_wait_ms(wall_ms, interval_ms, self.steps, self._turn)
         self._last_at, self._due_at, self._is_regular = now, now + interval_ms, True
         return self._due_at
 

@@ -310,6 +310,10 @@ class LeaseTracker(LeaseTrackerAliases):
         may_delay = self.failsafe.view is None and not self.is_lock
         self._schedule.set_overloaded(overloaded and may_delay, reserve_ms)
 
+    def set_heartbeat_steps(self, steps: int) -> None:
+        """See `cadence.heartbeat_wait_ms`."""
+        self._schedule.steps = steps
+
     # Events.
 
     def tick(self, now: MemberMs, wall_ms: int | None = None) -> list[Action]:
@@ -343,7 +347,7 @@ class LeaseTracker(LeaseTrackerAliases):
         self._opened_at = now
         self.is_lock = is_lock
         self._ending.opened()
-        self._schedule.begin_session(now)
+        self._schedule.begin_session(now, session)
         if is_lock and requested_ms is not None:
             self._deadline = holder_deadline_ms(requested_ms, lease_ms, drift_ppm)
             self.authority = replace(self.authority, until_ms=self._deadline)

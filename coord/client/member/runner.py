@@ -537,6 +537,7 @@ class SessionRunner:
             case "acks":
                 self._registration.follow_cluster()
                 self._follow_load()
+                tracker.set_heartbeat_steps(response.acks.heartbeat_steps)
                 index = response.header.applied_index
                 for ack in response.acks.acks:
                     if ack.session_id == tracker.session:

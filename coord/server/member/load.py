@@ -1,4 +1,4 @@
-"""A node's part of the overload rule: what it tells its members, and which sessions wait."""
+"""A node's part of the rules on load: what it tells its members, and which sessions wait."""
 
 from collections.abc import Callable, Sequence
 
@@ -8,6 +8,14 @@ from coord.core.state import State
 from coord.engine.interface import DiskGrade
 from coord.server.monitoring.overload import LoadMeter
 from coord.store.v1 import peer_pb2
+
+SESSIONS_PER_STEP = 100
+"""A node that is five times slower than a current server handles their heartbeats in 0.1 s."""
+
+
+def heartbeat_steps(state: State) -> int:
+    """See `Acks.heartbeat_steps`."""
+    return -(-len(state.sessions) // SESSIONS_PER_STEP)
 
 
 def add_load(

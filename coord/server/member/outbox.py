@@ -220,9 +220,9 @@ class Outbox:
         """Heartbeats have arrived whose sender accepts a Waiting message."""
         self._checks_until_waiting = self._checks_until_waiting or 2
 
-    def check_waiting(self) -> None:
+    def check_waiting(self) -> bool:
         """Called regularly while the node applies nothing. Sends Waiting if heartbeats have been
-        unacknowledged since the last call."""
+        unacknowledged since the last call. Returns whether it needs another call."""
         if not self.unacked:
             self._checks_until_waiting = 0
         elif self._checks_until_waiting:
@@ -230,6 +230,7 @@ class Outbox:
             if not self._checks_until_waiting:
                 self._send_waiting = True
                 self._write_queue.add(self._wake)
+        return self._checks_until_waiting > 0
 
     def expect_opened(self, session: SessionId) -> None:
         """Sends Opened later, when this session starts after the member's previous one ends."""

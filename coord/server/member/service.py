@@ -31,7 +31,7 @@ from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
 from coord.server.member.decode import decode_report, decode_taken
 from coord.server.member.last_holders import LastHolders
-from coord.server.member.load import add_load, admit
+from coord.server.member.load import add_load, admit, heartbeat_steps
 from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error
 from coord.server.member.registry import SESSIONS_MAX, StreamRegistry
 from coord.server.member.roles import RoleEncoder
@@ -116,12 +116,15 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         )
         self._streams: dict[Outbox, _Tasks] = {}
         """The open streams and their pending requests."""
+        self.expects_waiting: set[Outbox] = set()
+        """Includes all open streams whose members would accept a Waiting message now."""
 
     @property
     def streams(self) -> int:
         return len(self._streams)
 
     def _add_load(self, acks: member_pb2.Acks) -> None:
+        acks.heartbeat_steps = heartbeat_steps(self._coordinator.state)
         if self._load.busy:
             own, reports = self._coordinator.name, self._coordinator.nodes()
             add_load(acks, self._load, own, reports, self._reserve_ms)
@@ -133,8 +136,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
 
     def report_waiting(self) -> None:
         """Tells the members with late heartbeats that this node is alive."""
-        for outbox in self._streams:
-            outbox.check_waiting()
+        self.expects_waiting = {one for one in self.expects_waiting if one.check_waiting()}
 
     def idle_streams(self) -> set[asyncio.Task[Any]]:
         """The tasks of the streams that members keep as spares: they wait for nothing, and their
@@ -227,6 +229,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         finally:
             writer.cancel()
             del self._streams[outbox]
+            self.expects_waiting.discard(outbox)
             self._registry.remove_stream(outbox)
             outbox.clear_callbacks()
 
@@ -276,6 +279,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             )
         if message.accept_waiting:
             outbox.allow_waiting()
+            self.expects_waiting.add(outbox)
         state, ready, command = self._coordinator.state, beats[:], None
         if claims := [beat for beat in ready if is_unknown_alias(state, beat.session_id)]:
             command = member_pb2.SessionRequest(beats=member_pb2.Beats(beats=claims))

@@ -1,6 +1,5 @@
 """Keeps clients from waiting on a node that makes no progress."""
 
-import asyncio
 import logging
 
 from coord.errors import Unavailable
@@ -8,6 +7,7 @@ from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
 from coord.server.member.service import MemberService
 from coord.server.rpc.interceptor import Interceptor
+from coord.system.polling import pause
 
 log = logging.getLogger("coord.server.members")
 
@@ -24,7 +24,7 @@ async def report_stalls(
     monitor = coordinator.apply_monitor
     was_behind = was_isolated = False
     while True:
-        await asyncio.sleep(monitor.check_ms / 1000)
+        await pause(monitor.check_ms / 1000)
         coordinator.check_progress()
         if monitor.behind and not was_behind:
             log.warning("this node does not keep up with the others, and sends its clients to them")
@@ -32,7 +32,11 @@ async def report_stalls(
         elif monitor.isolated and not was_isolated:
             why = f"node {coordinator.name} hears from no majority: try another node"
             interceptor.end_sessions(Unavailable(why), members.idle_streams())
-        elif monitor.idle and coordinator.status().sync_running_ms < monitor.check_ms:
+        elif (
+            members.expects_waiting
+            and monitor.idle
             # Members should not be patient with a node that waits for its own disk.
+            and coordinator.status().sync_running_ms < monitor.check_ms
+        ):
             members.report_waiting()
         was_behind, was_isolated = monitor.behind, monitor.isolated

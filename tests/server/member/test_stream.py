@@ -320,3 +320,32 @@ async def test_heirs_and_witness_answer_with_a_header_and_the_owner_of_the_first
         response = await server.service.Heirs(pb.HeirsRequest(group="h"), None)
         seen.append((response.owner_term, response.forced, response.header.HasField("node_list")))
     assert seen == [(0, False, True), (2, True, True)]
+
+
+@pytest.mark.parametrize(("per_step", "steps"), [(2, 1), (1, 2)])
+async def test_an_acknowledgement_has_a_step_for_so_many_sessions(
+    server, stream, monkeypatch, per_step, steps
+):
+    monkeypatch.setattr("coord.server.member.load.SESSIONS_PER_STEP", per_step)
+    for member in "ab":
+        await stream.send(open=OPEN | {"member": member})
+    session = stream.responses[0].opened.session_id
+    await stream.beat(session)
+    [outbox] = server.service._streams
+    outbox.acked([(session, 1)])
+    await settle()
+    assert stream.responses[-1].acks.heartbeat_steps == steps
+
+
+async def test_only_streams_that_wait_for_an_answer_are_checked(server, stream):
+    await stream.send(open=OPEN)
+    beat = {"session_id": stream.responses[0].opened.session_id, "sequence": 1}
+    assert not server.service.expects_waiting
+    server.heartbeat = Mock()
+    await stream.send(beats={"beats": [beat], "accept_waiting": True})
+    for is_told in (False, True):
+        assert server.service.expects_waiting
+        server.service.report_waiting()
+        await settle()
+        assert ("waiting" in stream.kinds) == is_told
+    assert not server.service.expects_waiting

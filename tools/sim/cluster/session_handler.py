@@ -220,6 +220,8 @@ class SessionHandler(MemberStream):
     # ---- responses ----
 
     def _send(self, response: Response) -> None:
+        if response.HasField("acks"):
+            response.acks.heartbeat_steps = load.heartbeat_steps(self._node.replica.state)
         if not isinstance(node := self._node, LimitedNode):
             self._deliver(response)
             return

@@ -52,6 +52,7 @@ type session struct {
 	sent             []heartbeat // Not acknowledged, oldest first.
 	committed        uint64      // The last heartbeat that is known to be in the nodes' log.
 	beatAt, lastBeat Time
+	steps            uint32 // The latest Acks.heartbeat_steps.
 	roles            *pb.Roles
 	releaseTimeout   time.Duration
 	prepareTimeout   time.Duration // The longest that any roles had.
@@ -78,6 +79,8 @@ type Machine struct {
 	Backoff   Backoff // The caller may carry it over to the same member's next machine.
 	failed    *Run    // Its release comes before Close, so that the nodes record a failure.
 	steppedAt Time
+
+	WallOffset time.Duration // How far the wall clock is ahead of the member's. It only aligns heartbeats.
 
 	out Output
 }
@@ -116,6 +119,7 @@ func (m *Machine) Receive(now Time, response *pb.SessionResponse) bool {
 	case *pb.SessionResponse_OpenFailed:
 		return m.openFailed(now, kind.OpenFailed)
 	case *pb.SessionResponse_Acks:
+		m.steps = kind.Acks.HeartbeatSteps
 		for _, ack := range kind.Acks.Acks {
 			if m.isCurrent(ack.SessionId) && m.renew(now, ack.Sequence, response.Header.GetAppliedIndex()) {
 				return true

@@ -295,3 +295,17 @@ func TestRandomEventsNeverLetWorkOutlastItsLease(t *testing.T) {
 		t.Errorf("only %d terms started", starts)
 	}
 }
+
+func TestHeartbeatsMoveToTheAdvisedStep(t *testing.T) {
+	advice := message(&pb.SessionResponse{Kind: &pb.SessionResponse_Acks{Acks: &pb.Acks{HeartbeatSteps: 1}}})
+	for wall, s := range map[time.Duration]script{
+		400 * ms: {{1599, tick, ""}, {1600, tick, "beat 3"}, {2599, tick, ""}, {2600, tick, "beat 4"}},
+		900 * ms: {{1333, tick, ""}, {1334, tick, "beat 3"}, {2099, tick, ""}, {2100, tick, "beat 4"}},
+		999 * ms: {{1999, tick, ""}, {2000, tick, "beat 3"}},
+	} {
+		m := newMachine(0)
+		m.WallOffset = wall
+		script{{0, tick, "open 1"}, {0, opened("a"), "beat 1"}, {80, advice, ""}, {1000, tick, "beat 2"}}.play(t, m)
+		s.play(t, m)
+	}
+}

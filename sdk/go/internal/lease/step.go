@@ -2,6 +2,7 @@ package lease
 
 import (
 	"cmp"
+	"hash/crc32"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -124,8 +125,21 @@ func (m *Machine) ask(request *pb.SessionRequest) {
 	m.out.Awaits = true
 }
 
+// untilOwnStep returns the time from a heartbeat to the next, by the advice of Acks.heartbeat_steps.
+func (m *Machine) untilOwnStep(now Time) time.Duration {
+	steps := time.Duration(m.steps)
+	step := (m.interval / max(steps, 1)).Truncate(time.Millisecond)
+	if steps == 0 || step == 0 {
+		return m.interval
+	}
+	const rounding = 2 * time.Millisecond // A timer may seem this early on the wall clock.
+	turn, period := time.Duration(crc32.ChecksumIEEE(m.id)%m.steps), steps*step
+	late := (now+m.WallOffset-turn*step+rounding)%period - rounding
+	return max(period-max(late, 0), m.interval/3) // A node would count an earlier one as excess.
+}
+
 func (m *Machine) sendHeartbeat(now Time) {
-	if !m.every(now, &m.beatAt, m.interval) {
+	if !m.every(now, &m.beatAt, m.untilOwnStep(now)) {
 		return
 	}
 	m.sequence++ // Rules 2 and 3.

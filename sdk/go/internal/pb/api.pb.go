@@ -1621,6 +1621,7 @@ type Acks struct {
 	Overloaded      bool                   `protobuf:"varint,3,opt,name=overloaded,proto3" json:"overloaded,omitempty"`
 	MostNodesBusy   bool                   `protobuf:"varint,4,opt,name=most_nodes_busy,json=mostNodesBusy,proto3" json:"most_nodes_busy,omitempty"`
 	ElectionReserve *durationpb.Duration   `protobuf:"bytes,5,opt,name=election_reserve,json=electionReserve,proto3" json:"election_reserve,omitempty"`
+	HeartbeatSteps  uint32                 `protobuf:"varint,6,opt,name=heartbeat_steps,json=heartbeatSteps,proto3" json:"heartbeat_steps,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1681,6 +1682,13 @@ func (x *Acks) GetElectionReserve() *durationpb.Duration {
 		return x.ElectionReserve
 	}
 	return nil
+}
+
+func (x *Acks) GetHeartbeatSteps() uint32 {
+	if x != nil {
+		return x.HeartbeatSteps
+	}
+	return 0
 }
 
 type Roles struct {
@@ -2705,13 +2713,14 @@ const file_coord_gosdk_api_proto_rawDesc = "" +
 	"\bmetadata\x18\x06 \x03(\v2%.coord.gosdk.OpenFailed.MetadataEntry\x1a/\n" +
 	"\rMetadataEntry\x12\v\n" +
 	"\x03key\x18\x01 \x01(\t\x12\r\n" +
-	"\x05value\x18\x02 \x01(\t:\x028\x01\"\x88\x01\n" +
+	"\x05value\x18\x02 \x01(\t:\x028\x01\"\xa1\x01\n" +
 	"\x04Acks\x12\x1e\n" +
 	"\x04acks\x18\x01 \x03(\v2\x10.coord.gosdk.Ack\x12\x12\n" +
 	"\n" +
 	"overloaded\x18\x03 \x01(\b\x12\x17\n" +
 	"\x0fmost_nodes_busy\x18\x04 \x01(\b\x123\n" +
-	"\x10election_reserve\x18\x05 \x01(\v2\x19.google.protobuf.Duration\"\xe0\x02\n" +
+	"\x10election_reserve\x18\x05 \x01(\v2\x19.google.protobuf.Duration\x12\x17\n" +
+	"\x0fheartbeat_steps\x18\x06 \x01(\r\"\xe0\x02\n" +
 	"\x05Roles\x12\x12\n" +
 	"\n" +
 	"session_id\x18\x01 \x01(\f\x12\r\n" +
