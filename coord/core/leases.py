@@ -77,28 +77,28 @@ class LeaseClock:
         """The wait of the first session. Usually all sessions have the same."""
         self._other_waits: dict[Handle, int] = {}
         """The waits of sessions that have a different one."""
+        self._step_ms = STALL_STEP_MAX_MS
+        """`stall_step_ms` for the present sessions."""
 
     def read(self, reading_ms: NodeMs) -> MonoMs:
         """Advances to a new reading of `interfaces.Clock.node_ms`. Elapsed time beyond one step is
         discarded and never made up for."""
         elapsed_ms = reading_ms - self._reading_ms
         self._reading_ms = reading_ms
-        if elapsed_ms > STALL_STEP_MIN_MS:
-            step_ms = self._step_ms()
-            if elapsed_ms > step_ms:
-                if self.now_ms:  # Before the first reading the node was not running yet.
-                    self._stalls.append((self.now_ms, elapsed_ms))
-                    self._outages.append((MonoMs(self.now_ms + step_ms), elapsed_ms))
-                elapsed_ms = step_ms
+        if elapsed_ms > (step_ms := self._step_ms):
+            if self.now_ms:  # Before the first reading the node was not running yet.
+                self._stalls.append((self.now_ms, elapsed_ms))
+                self._outages.append((MonoMs(self.now_ms + step_ms), elapsed_ms))
+            elapsed_ms = step_ms
         self.now_ms = MonoMs(self.now_ms + max(0, elapsed_ms))
         return self.now_ms
 
-    def _step_ms(self) -> int:
-        return stall_step_ms(min(self._waits, default=STALL_STEP_MAX_MS * 3))
+    def _update_step(self) -> None:
+        self._step_ms = stall_step_ms(min(self._waits, default=STALL_STEP_MAX_MS * 3))
 
     def tick_ms(self) -> int:
         """The longest interval that should pass between two calls of `read`."""
-        return idle_tick_ms(self._step_ms())
+        return idle_tick_ms(self._step_ms)
 
     def stalls_ms(self) -> list[int]:
         """The durations of this node's stalls in the last ten minutes."""
@@ -129,7 +129,10 @@ class LeaseClock:
             self._default_wait_ms = wait_ms
         elif wait_ms != self._default_wait_ms:
             self._other_waits[handle] = wait_ms
-        self._waits.setdefault(wait_ms, {})[handle] = (held_ms, index)
+        if wait_ms not in self._waits:
+            self._waits[wait_ms] = {}
+            self._update_step()
+        self._waits[wait_ms][handle] = (held_ms, index)
 
     def renewed(self, handles: Iterable[Handle], index: LogIndex, held_ms: MonoMs) -> None:
         """Records that entry `index`, which this node first held at `held_ms`, renewed these
@@ -155,10 +158,12 @@ class LeaseClock:
             del self._waits[wait_ms][handle]
             if not self._waits[wait_ms]:
                 del self._waits[wait_ms]
+                self._update_step()
 
     def clear(self) -> None:
         self._waits.clear()
         self._other_waits.clear()
+        self._update_step()
 
     def due(self) -> list[tuple[Handle, LogIndex]]:
         """The sessions whose lease has expired, each with the log index of its latest renewal."""

@@ -23,11 +23,13 @@ from coord.errors import ConfigError, CoordError
 from coord.node.interface import Coordinator
 from coord.server.admin.configuration import cluster_config
 from coord.store.v1 import peer_pb2
+from coord.system.polling import pause
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.daemon")
 
 POLL_S: Final = 0.5
+FILE_POLL_S: Final = 2.0
 REPORTED_MAX: Final = 10
 """Warnings in a node's report, which is sent every second."""
 
@@ -53,7 +55,7 @@ class ConfigMonitor:
 
     async def _catch_up(self) -> None:
         while not self._caught_up:
-            await asyncio.sleep(scaled(POLL_S))
+            await pause(scaled(POLL_S))
             if self._coordinator.header().leader and self._coordinator.state.settings.cluster_id:
                 with suppress(CoordError):
                     await self._coordinator.read_barrier()
@@ -63,12 +65,12 @@ class ConfigMonitor:
     async def _follow_file(self) -> None:
         seen = None
         while True:
-            await asyncio.sleep(scaled(POLL_S))
             version = await asyncio.to_thread(_file_version, self._file.path)
             if version != seen:
                 seen = version
                 self._adopt(await asyncio.to_thread(self._read))
             self._log_new_warnings()
+            await pause(scaled(FILE_POLL_S))
 
     async def reloaded(self) -> None:
         """Call after a reload. Logs every setting that it has not put into effect."""

@@ -1,14 +1,14 @@
 """Keeps the line that `systemctl status` shows for a node current."""
 
-import asyncio
 from dataclasses import replace
 
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
 from coord.system import ServiceManager
+from coord.system.polling import pause
 from coord.system.timeouts import scaled
 
-INTERVAL_S = 1.0
+INTERVAL_S = 2.0
 
 
 async def report_status(manager: ServiceManager, coordinator: Coordinator, cluster: str) -> None:
@@ -24,4 +24,4 @@ async def report_status(manager: ServiceManager, coordinator: Coordinator, clust
         if line != reported:
             manager.notify(STATUS=line)
             reported = line
-        await asyncio.sleep(scaled(INTERVAL_S))
+        await pause(scaled(INTERVAL_S))

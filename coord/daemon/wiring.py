@@ -46,6 +46,7 @@ from coord.server.rpc.grpcio_limits import warn_about_missing_limits
 from coord.server.serve import ApiServer, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
+from coord.system.polling import pause
 from coord.web.app import HttpServer, start_http
 from coord.web.sessions import OperatorSessions
 
@@ -214,7 +215,7 @@ async def _measure_space(disk: SystemDisk, engine: SyncObjEngine) -> None:
     """Measures the free space for the engine to use at once: a leader that is low on space allows
     the others little more than SPACE_CHECK_S to notice theirs."""
     while True:
-        await asyncio.sleep(SPACE_CHECK_S)
+        await pause(SPACE_CHECK_S)
         with suppress(OSError):  # A disk that fails stops the node at its next sync.
             await asyncio.to_thread(disk.measure_space_for, threading.get_ident())
         engine.expire_space_check()

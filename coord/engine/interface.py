@@ -217,6 +217,15 @@ class Engine(Protocol):
         can take the commit index to the followers."""
         ...
 
+    def is_idle(self) -> bool:
+        """Whether the engine is in contact with a majority, and has nothing to do but keep it."""
+        ...
+
+    def tick(self) -> list[tuple[NodeName, peer_pb2.Raft]] | None:
+        """Replaces a step that would at most send a leader's empty appends, and returns those.
+        None: a step is needed. Steps must still run about once a second."""
+        ...
+
     def sync(self) -> None: ...
 
     @property
@@ -235,7 +244,7 @@ class Engine(Protocol):
         ...
 
     def due_s(self) -> float:
-        """`engine_s` at which the next step is needed even if nothing happens."""
+        """`engine_s` at which the next step or tick is needed even if nothing happens."""
         ...
 
     def limit_backoff(self, lease_ms: int | None) -> None:

@@ -17,6 +17,7 @@ from typing import Protocol
 from coord.core.commands import Command
 from coord.core.events import Event
 from coord.core.ids import Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.router_reports import RouterReports
@@ -52,18 +53,19 @@ from coord.node.threads import Worker, stop_threads
 from coord.node.waiters import Waiters
 from coord.store.v1 import peer_pb2
 from coord.system import trim_memory
+from coord.system.polling import pause, until_multiple_ms
 from coord.system.timeouts import scaled
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 
 log = logging.getLogger("coord.node")
 
-REPORT_EVERY_S = 1.0
-REPORT_GAP_S = 0.1
+REPORT_EVERY_MS = 1000
+REPORT_GAP_MS = 100
 """The minimum interval between node reports, for those that are sent early."""
 CALM_REPORTS = 4
 """A busy leader stays so for this many reports, in which the members that have waited can renew."""
-QUORUM_CHECK_S = 0.25
+QUORUM_CHECK_S = 0.5
 HANDOVERS_KEPT = 8
 """More than a node can make between two reports."""
 NOT_STARTED = EngineStatus(
@@ -85,7 +87,7 @@ class Wakeup(asyncio.Event):
     """Wakes the node's loop on input or at a deadline."""
 
     def __init__(self, tick_ms: Callable[[], int], tick: Callable[[], object]) -> None:
-        """While it sleeps, it calls `tick` after every `tick_ms()`."""
+        """While it sleeps, it calls `tick` after every `tick_ms()`. That may set the event."""
         super().__init__()
         self._tick_ms, self._tick = tick_ms, tick
         self._timer: asyncio.TimerHandle | None = None
@@ -98,6 +100,10 @@ class Wakeup(asyncio.Event):
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+
+    @property
+    def is_sleeping(self) -> bool:
+        return self._timer is not None and not self.is_set()
 
     def reschedule(self, due_ms: int) -> None:
         """Makes a running `sleep` end `due_ms` from now."""
@@ -115,7 +121,8 @@ class Wakeup(asyncio.Event):
 
     def _on_tick(self, due_s: float) -> None:
         self._tick()
-        self._arm(ceil((due_s - asyncio.get_running_loop().time()) * 1000))
+        if not self.is_set():
+            self._arm(ceil((due_s - asyncio.get_running_loop().time()) * 1000))
 
 
 class Links(Protocol):
@@ -165,7 +172,7 @@ class Coordinator:
         """The calls that are on their way to the leader, or that this node serves as leader."""
         self._saving: set[asyncio.Task[None]] = set()
         """The tasks that write a snapshot. Each removes itself when it ends."""
-        self._wake = Wakeup(lambda: replica.leases.tick_ms(), replica.read_lease_clock)
+        self._wake = Wakeup(self._tick_in_ms, self._tick)
         """Set when a step has work. Otherwise the loop sleeps until the replica's next deadline."""
         # Separate threads, so that a snapshot never delays a journal sync.
         self._journal_thread = Worker("journal")
@@ -198,20 +205,37 @@ class Coordinator:
     # ---- input from peers ----
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
-        if envelope.talk.HasField("waiting"):
-            self._waiting[peer] = envelope.talk.waiting
+        is_talk = envelope.HasField("talk")
+        if is_talk and self._take_report(peer, envelope.talk):
             return
-        if not self._started and envelope.talk.HasField("node_report"):
-            self._add_report(peer, envelope.talk.node_report)  # No step would handle it yet.
-        elif envelope.talk.HasField("node_report"):
-            self._reports.add(peer, envelope.talk.node_report)  # A step may wait for a hung disk.
         answer = self._replica.receive(peer, envelope)
         if answer is not None:
-            self._links.send(peer, answer)
+            self._links.send(peer, answer, flush=True)
         if self._replica.has_input:
             self._wake.set()
-        elif envelope.HasField("talk"):
+        elif is_talk:
             self._wake.reschedule(self._replica.due_in_ms())
+
+    def _take_report(self, peer: NodeName, message: peer_pb2.Talk) -> bool:
+        """Notes a peer's report as it arrives. True: the message needs no step."""
+        match message.WhichOneof("kind"):
+            case "waiting":
+                self._waiting[peer] = message.waiting
+                return True
+            case "node_report" if not self._started:
+                self._add_report(peer, message.node_report)  # No step would handle it yet.
+            case "node_report" if self._is_routine(message.node_report):
+                self._replica.observe_report(peer, message.node_report)
+                self._handle_peer_message(peer, message)
+                return True
+            case "node_report":
+                self._reports.add(peer, message.node_report)  # A step may wait for a hung disk.
+        return False
+
+    def _is_routine(self, report: peer_pb2.NodeReport) -> bool:
+        """Whether the report overtakes no other, and can wait for the chores of the next step."""
+        same_level = report.feature_level == self.state.feature_level == FEATURE_LEVEL
+        return same_level and self._wake.is_sleeping and self._engine.is_idle()
 
     def connected(self, peer: NodeName) -> None:
         log.info("connected to node", extra={"peer": peer})
@@ -246,8 +270,7 @@ class Coordinator:
                     await self._sync()
                     self._send_now(ready.outbox)  # Before earlier entries are applied.
                 self._process(self._replica.finish(ready))
-                idle_ms = scaled(self._replica.leases.tick_ms())
-                if self._wake.is_set() or (due_ms := self._replica.due_in_ms(idle_ms)) == 0:
+                if self._wake.is_set() or (due_ms := self._replica.due_in_ms()) == 0:
                     await asyncio.sleep(0)  # Lets the loop read pending input first.
                     continue
                 await self._wake.sleep(due_ms)
@@ -256,6 +279,19 @@ class Coordinator:
             reporting.cancel()
             watching.cancel()
             checking.cancel()
+
+    def _tick_in_ms(self) -> int:
+        """A follower's ticks share their wake-ups with the node's polls."""
+        longest_ms = self._replica.leases.tick_ms()
+        tick_ms = self._replica.tick_in_ms(longest_ms)
+        return tick_ms if tick_ms < longest_ms else until_multiple_ms(tick_ms)
+
+    def _tick(self) -> None:
+        messages = self._replica.tick()
+        if messages is None:
+            self._wake.set()
+        elif messages:
+            self._send_now(messages)
 
     async def _sync(self) -> None:
         loop, period_s = asyncio.get_running_loop(), self._engine.poll_ms / 1000
@@ -332,13 +368,18 @@ class Coordinator:
     # ---- node reports and other peer messages ----
 
     async def _report_periodically(self) -> None:
+        loop, due = asyncio.get_running_loop(), self._report_due
         while True:
-            self._report_due.clear()
+            due.clear()
             self._send_report(self._others)
-            await asyncio.sleep(REPORT_GAP_S)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(REPORT_EVERY_S - REPORT_GAP_S):
-                    await self._report_due.wait()
+            sent_s, wait_ms = loop.time(), REPORT_EVERY_MS - REPORT_GAP_MS
+            timer = loop.call_later((wait_ms + until_multiple_ms(REPORT_GAP_MS)) / 1000, due.set)
+            try:
+                await due.wait()
+            finally:
+                timer.cancel()
+            if (early_s := sent_s + REPORT_GAP_MS / 1000 - loop.time()) > 0:
+                await asyncio.sleep(early_s)
 
     def _send_report(self, peers: Sequence[NodeName]) -> None:
         message = peer_pb2.Talk(node_report=self.report())
@@ -359,10 +400,11 @@ class Coordinator:
     async def _watch_quorum(self) -> None:
         while True:
             self._note_quorum()
-            await asyncio.sleep(scaled(QUORUM_CHECK_S))
+            await pause(scaled(QUORUM_CHECK_S))
 
     def _note_quorum(self) -> None:
-        quorum, now_s = self.status().hears_majority, asyncio.get_running_loop().time()
+        quorum = self._engine.is_idle() or self.status().hears_majority
+        now_s = asyncio.get_running_loop().time()
         self._health_log.note_majority(quorum, now_s)
         if quorum:
             self._quorum_seen_s = now_s
@@ -507,8 +549,11 @@ class Coordinator:
         return list(self._waiting.values())
 
     def check_progress(self) -> None:
-        if self.state.applied != self.apply_monitor.applied:  # Then no peer's report matters.
-            self.apply_monitor.check(self.state.applied, (), peers_needed=0, sync_ms=0)
+        applied = self._replica.state.applied
+        if applied != self.apply_monitor.applied or (
+            applied >= self._reports.highest_applied and self._engine.is_idle()
+        ):  # Then no peer's report matters.
+            self.apply_monitor.check(applied, (), peers_needed=0, sync_ms=0)
             return
         voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
         status = self.status()

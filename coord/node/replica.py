@@ -4,6 +4,8 @@
     engine.sync()                     write to disk (may run in a thread while input is queued)
     effects = replica.finish(ready)   apply committed entries; return messages and events
 
+While nothing happens, `tick` replaces most steps at a fraction of their cost.
+
 The order is a contract: `finish` must not be called before `sync` has returned, and an exception
 from any of the three means that the process must stop.
 """
@@ -62,6 +64,8 @@ DIGESTS_KEPT = 1024
 """The history digests of this many entries are kept, to compare them with those of other nodes."""
 MIN_RESEND_MS = 10
 """The minimum delay of a step that only sends pending requests."""
+IDLE_STEP_MS = 1000
+"""The longest time between two steps. They also do the chores that have no deadline."""
 INBOX_MAX = 50_000
 """Peer messages queued while a step waits for the disk. More are dropped, like lost messages."""
 
@@ -147,6 +151,8 @@ class Replica:
         """Whether a snapshot is being written. No other begins meanwhile."""
         self._applied_bytes = 0
         """Bytes of log applied since the last snapshot."""
+        self._applied_change = False
+        """Whether the last step has applied more than renewals. The chores may depend on that."""
         self.snapshot_problem = ""
         """Why the latest snapshot could not be written."""
         self._snapshot_retry_ms: int | None = None
@@ -224,19 +230,21 @@ class Replica:
             reply = self.vouching.receive(self.state, peer, message.vouching)
             return None if reply is None else peer_pb2.Envelope(talk=reply)
         if message.HasField("node_report"):
-            self.leader.context.levels.peer_levels[peer] = message.node_report.feature_level
-            self.addresses.on_report(peer, message.node_report.api)
-            self._engine.observe_report(peer, message.node_report)
-            leads = (
-                message.node_report.role == "leader" and self.leader.phase is LeaderPhase.FOLLOWING
-            )
-            self.cluster_clock.receive(peer, message.node_report, from_leader=leads)
+            self.observe_report(peer, message.node_report)
         batched = message.HasField("beats") and self.leader.try_add_heartbeats(
             message.beats, self._now_ms()
         )
         if not batched and len(self._inbox) < INBOX_MAX:
             self._inbox.append((peer, message))
         return None
+
+    def observe_report(self, peer: NodeName, report: peer_pb2.NodeReport) -> None:
+        """The part of `receive` that needs no step."""
+        self.leader.context.levels.peer_levels[peer] = report.feature_level
+        self.addresses.on_report(peer, report.api)
+        self._engine.observe_report(peer, report)
+        leads = report.role == "leader" and self.leader.phase is LeaderPhase.FOLLOWING
+        self.cluster_clock.receive(peer, report, from_leader=leads)
 
     @property
     def has_input(self) -> bool:
@@ -502,8 +510,10 @@ class Replica:
             effects.events += events
             if self._is_recent_checkpoint(events):
                 effects.checkpoint = self.state.copy()
+        self._applied_change = False
         if ready.committed or ready.install is not None:
             self.vouching.follow(self.state)
+            self._applied_change = set(map(type, effects.events)) != {Renewed}
         output = self.leader.take_output()
         self._send_declines(output)
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
@@ -637,16 +647,29 @@ class Replica:
 
     # ---- time ----
 
-    def read_lease_clock(self) -> None:
-        """Shows that this node is not stalled, at less cost than a step."""
+    def tick(self) -> list[tuple[NodeName, peer_pb2.Raft]] | None:
+        """Shows that this node is not stalled, and returns the leader's Raft heartbeats to send.
+        None: a step is needed instead. Call it between steps, whenever `tick_in_ms` has passed."""
         self.leases.read(self._clock.node_ms())
+        return self._engine.tick()
 
-    def due_in_ms(self, idle_ms: int = 0) -> int:
-        """Time until the next step is needed, without new input. `idle_ms` replaces the default
-        upper limit, for a caller that reads the lease clock itself in the meantime."""
-        now_ms, idle_ms = self._now_ms(), idle_ms or self.leases.tick_ms()
+    def tick_in_ms(self, longest_ms: int) -> int:
+        """`longest_ms` is how long the lease clock may go unread."""
         # Rounded up: a node that wakes too early would spin until the deadline.
-        delays = [idle_ms, ceil((self._engine.due_s() - self._clock.engine_s()) * 1000)]
+        engine_ms = ceil((self._engine.due_s() - self._clock.engine_s()) * 1000)
+        return max(0, min(longest_ms, engine_ms))
+
+    def due_in_ms(self) -> int:
+        """Time until the next step is needed, without new input and if no tick asks for one."""
+        now_ms, leadership = self._now_ms(), self._engine.leadership()
+        is_idle = (
+            leadership.in_contact
+            and self._leaderless_ms is None
+            and not self._applied_change
+            and self.leader.is_idle(self.state)
+        )
+        limit_ms = IDLE_STEP_MS if is_idle else self.leases.tick_ms()
+        delays = [round(limit_ms * self.leader.context.timeout_factor)]
         if self._outbox or self._inbox or self._failed:
             return 0
         if self._leader_name is not None:
@@ -663,7 +686,6 @@ class Replica:
             delays.append(self._batch_window.due_ms - now_ms)
         vouching_ms = self.vouching.due_in_ms(leads=self.leader.phase is LeaderPhase.ACTIVE)
         delays += [ms for ms in (self.leader.due_in_ms(now_ms), vouching_ms) if ms is not None]
-        leadership = self._engine.leadership()
         if (leadership.leader, leadership.is_leader) != (
             self._leader_name,
             self.leader.phase is not LeaderPhase.FOLLOWING,

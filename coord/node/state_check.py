@@ -42,7 +42,7 @@ MIXED_INTERVAL_S = 2.0
 """Beside a node below CHECKPOINT_LEVEL, every other node adds a checkpoint at this interval."""
 CHECKPOINTS_KEPT = 4
 """Digests in a report, so that a node that lags can still be compared."""
-POLL_S = 0.5
+POLL_S = 2.0
 
 
 class StateDiverged(StorageError):
@@ -98,7 +98,12 @@ class StateCheck:
         self._last_reports[report.node] = report
         if rollback := find_rollback(before, report):
             self._rollbacks[report.node] = rollback
-        if rollback or list(report.divergences) != list(before.divergences):
+        has_news = (
+            report.divergences != before.divergences
+            or report.checkpoints != before.checkpoints
+            or report.incarnation != before.incarnation
+        )
+        if rollback or has_news:
             self._wake.set()
 
     def announce(self, error: CoordError) -> None:
@@ -136,7 +141,7 @@ class StateCheck:
         last_s, cost_s = loop.time(), 0.0
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(scaled(POLL_S)):
+                async with asyncio.timeout(MIN_INTERVAL_S if self._requested else scaled(POLL_S)):
                     await self._wake.wait()
             self._wake.clear()
             # Before hashing: the digest that stops this node has then reached its peers.

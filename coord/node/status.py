@@ -20,9 +20,12 @@ class NodeReports:
         """`nodes` returns the cluster's current nodes."""
         self._nodes = nodes
         self._latest: dict[NodeName, tuple[float, peer_pb2.NodeReport]] = {}
+        self.highest_applied = 0
+        """The highest applied index in any report so far."""
 
     def add(self, node: NodeName, report: peer_pb2.NodeReport) -> None:
         self._latest[node] = (asyncio.get_running_loop().time(), report)
+        self.highest_applied = max(self.highest_applied, report.applied_index)
 
     def all(self) -> list[peer_pb2.NodeReport]:
         nodes = self._nodes()

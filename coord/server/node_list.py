@@ -1,9 +1,9 @@
 """The list of the cluster's API addresses, which clients use to find the other nodes."""
 
+from functools import lru_cache
 from typing import Final
 
 from coord.api.v1 import types_pb2
-from coord.core.nodes import Node
 from coord.net.addresses import is_wildcard, split_host_port
 from coord.node.interface import Coordinator
 from coord.store.v1 import peer_pb2
@@ -30,14 +30,15 @@ def build_node_list(coordinator: Coordinator) -> types_pb2.NodeList:
     for node in roster.nodes:
         is_recent = 0 <= silent_ms.get(node.name, -1) < REPORT_AGE_MAX_MS
         api = reported.get(node.name, "") if is_recent or not node.api else ""
-        if address := _without_wildcard(api or node.api, node):
+        if address := _without_wildcard(api or node.api, node.peer):
             node_list.nodes.add(name=node.name, api=address)
     return node_list
 
 
-def _without_wildcard(api: str, node: Node) -> str:
+@lru_cache
+def _without_wildcard(api: str, peer: str) -> str:
     """A node that listens on all interfaces is also reachable at the host of its peer address."""
     host, port = split_host_port(api, keep_brackets=True)
     if is_wildcard(host):
-        host, _ = split_host_port(node.peer, keep_brackets=True)
+        host, _ = split_host_port(peer, keep_brackets=True)
     return f"{host}:{port}" if host and not is_wildcard(host) else ""

@@ -19,6 +19,7 @@ from coord.errors import TooMuch, Unavailable
 from coord.node.interface import Coordinator
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.headers import Headers
+from coord.system.polling import pause
 from coord.system.timeouts import scaled
 from coord.wire.api import duration_to_proto, transition_to_proto
 
@@ -33,7 +34,7 @@ PAUSE_S: Final = 0.02
 PAUSE_FACTOR: Final = 5
 """The pause is at least this multiple of the last broadcast's duration. Serializing a group of
 10,000 slots takes 30 ms, and the group changes continuously while its slots move."""
-MONITOR_MS: Final = 250
+MONITOR_MS: Final = 500
 """The monitor polls, because the loss of the majority produces no event."""
 ISOLATED_MS: Final = 2_000
 """After this long without a majority, which is more than an election takes, all watches end."""
@@ -146,7 +147,7 @@ class WatchHub:
         node_list = self._headers.node_list
         step_ms = min(scaled(MONITOR_MS), PROGRESS_MS // 2)
         while True:
-            await asyncio.sleep(step_ms / 1000)
+            await pause(step_ms / 1000)
             quiet_ms += step_ms
             if not self._watchers or self._coordinator.status().is_current:
                 isolated_ms = 0

@@ -11,6 +11,7 @@ from unittest.mock import Mock, call
 import pytest
 
 from coord.core import commands as c
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import initial_roster
 from coord.core.planning.ranking import NO_REPORT, Probe, Report
 from coord.core.state import Opening, Router
@@ -38,6 +39,7 @@ from tests.support.node.stepped import Node as Stepped
 from tests.support.randomness import LcgRandom
 from tests.support.waiting import until
 
+NAMES = ["n1", "n2", "n3"]
 OPEN = c.Open(request_id="", opening=Opening(id=b"b", group="g", member="b", drillable=True))
 
 
@@ -58,7 +60,7 @@ class Node(Stepped):
             engine=self.engine,
             links=self,
             rng=LcgRandom(1),
-            initial_roster=lambda: initial_roster(["n1", "n2", "n3"]),
+            initial_roster=lambda: initial_roster(NAMES),
             build_report=lambda: NodeReport(zone="z"),
             **options,
         )
@@ -97,8 +99,9 @@ class Node(Stepped):
 
 @pytest.fixture
 async def idle(monkeypatch):
-    monkeypatch.setattr(module, "REPORT_EVERY_S", 999)
-    monkeypatch.setattr(module, "REPORT_GAP_S", 0)
+    monkeypatch.setattr(module, "REPORT_EVERY_MS", 999_000)
+    monkeypatch.setattr(module, "REPORT_GAP_MS", 1)
+    monkeypatch.setattr("coord.node.replica.IDLE_STEP_MS", 99_000)
     node, before = Node(), asyncio.all_tasks()
     yield node
     if node.task:
@@ -140,15 +143,40 @@ async def test_a_wakeup_has_one_timer_and_only_while_it_sleeps(monkeypatch):
     assert call_later.mock_calls == [call(5, wake.set), cancel, call(0.25, wake.set), cancel]
 
 
-@pytest.mark.parametrize("factor", [1.0, 1e6])
-async def test_an_idle_node_on_slow_hosts_only_reads_its_lease_clock(idle, monkeypatch, factor):
-    monkeypatch.setattr("coord.system.timeouts._factor", factor)
-    replica = idle.replica
-    replica.leases.tick_ms = lambda: 1
+async def test_an_idle_node_sends_its_heartbeats_without_a_step_until_a_tick_needs_one(idle):
+    replica, idle.engine.due = idle.replica, 1.001
     await idle.start()
-    replica.step, replica.leases.read = Mock(wraps=replica.step), Mock(wraps=replica.leases.read)
-    await until(lambda: replica.leases.read.call_count >= 10)
-    assert replica.step.called == (factor == 1)
+    replica.step = Mock(wraps=replica.step)
+    idle.engine.tick = lambda: [("n2", Raft(raft_term=7))]
+    await until(lambda: idle.messages.count(("n2", Envelope(raft={"raft_term": 7}))) >= 10)
+    assert not replica.step.called
+    idle.engine.tick = lambda: None
+    await until(lambda: replica.step.called)
+
+
+@pytest.mark.parametrize(
+    ("is_idle", "level", "steps"),
+    [(True, FEATURE_LEVEL, 0), (False, FEATURE_LEVEL, 1), (True, FEATURE_LEVEL - 1, 1)],
+)
+async def test_an_idle_node_takes_a_routine_report_without_a_step(node, is_idle, level, steps):
+    replica, node.engine.idle = node.replica, is_idle
+    replica.step, replica.state.feature_level = Mock(wraps=replica.step), FEATURE_LEVEL
+    await node.deliver(node_report={"node": "n2", "feature_level": level, "zone": "b"})
+    assert replica.step.call_count == steps
+    assert "b" in [report.zone for report in node.coordinator.nodes()]
+    assert replica.leader.context.levels.peer_levels == {"n2": level}
+
+
+async def test_an_idle_node_still_notices_that_another_is_ahead(node):
+    node.engine.idle = True
+    monitor, node.replica.state.roster = node.coordinator.apply_monitor, initial_roster(NAMES)
+    for _ in range(30):
+        node.coordinator.check_progress()
+    assert (monitor.idle, monitor.behind, monitor.isolated) == (True, False, False)
+    await node.deliver(node_report={"node": "n2", "applied_index": 999})
+    for _ in range(30):
+        node.coordinator.check_progress()
+    assert monitor.behind
 
 
 async def test_ticks_do_not_postpone_a_wakeup_or_outlast_it():
@@ -454,7 +482,7 @@ async def test_a_leader_announces_an_unfit_member_at_once(leader):
 
 
 async def test_reports_repeat_without_a_cause(idle, monkeypatch):
-    monkeypatch.setattr(module, "REPORT_EVERY_S", 0.01)
+    monkeypatch.setattr(module, "REPORT_EVERY_MS", 10)
     await idle.start()
     await until(lambda: len(idle.talk("node_report")) >= 6)
     assert all(one != two for (one, _), (two, _) in pairwise(idle.talk("node_report")))

@@ -25,12 +25,12 @@ from coord.node import replica as module
 from coord.node.batch_window import CONCURRENT_MIN, GAP_MS
 from coord.node.heartbeats import TAKEN_MAX
 from coord.node.pending import RESEND_MS
-from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, MIN_RESEND_MS
+from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, IDLE_STEP_MS, MIN_RESEND_MS
 from coord.store.v1.peer_pb2 import Envelope, NodeReport, Talk
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 from tests.support.node.scripted import RAFT_TERM, SETTINGS
-from tests.support.node.stepped import ENCODED, NEVER_MS, NOTE, Node, snapshot_of
+from tests.support.node.stepped import ENCODED, NOTE, Node, snapshot_of
 
 
 @pytest.fixture
@@ -186,7 +186,7 @@ def test_requests_and_barriers_are_resent_until_they_are_applied(node):
     ]
     assert (node.sent(), node.due_in_ms, node.sent(RESEND_MS)) == (expected, RESEND_MS, expected)
     node.commit(NOTE, c.Barrier(tokens=(5,)))
-    assert (node.sent(RESEND_MS), node.due_in_ms) == ([], NEVER_MS)
+    assert (node.sent(RESEND_MS), node.due_in_ms) == ([], IDLE_STEP_MS)
 
 
 def test_many_concurrent_requests_wait_for_each_other(node):
@@ -201,7 +201,7 @@ def test_without_a_leader_nothing_is_sent_and_a_request_has_no_new_effect(node, 
     node.commit(*[NOTE] * applied)
     node.replica.submit("r", ENCODED)
     node.replica.heartbeat(b"a", 1, NO_REPORT, ())
-    assert (node.sent(100), node.due_in_ms) == ([], NEVER_MS)
+    assert (node.sent(100), node.due_in_ms) == ([], IDLE_STEP_MS)
     error = node.replica.give_up("r")
     assert type(error) is (OutcomeUnknown if applied else Unavailable)
     assert error.facts == ({"request_id": "r"} if applied else {"node": "n1"})
@@ -241,11 +241,42 @@ def test_other_messages_are_handed_on_once_and_their_queue_is_bounded(node, monk
     )
 
 
-def test_the_next_step_is_due_for_the_engine_the_lease_clock_or_a_new_role(node):
-    assert node.replica.due_in_ms() == node.replica.leases.tick_ms()
-    for due_s, due_in_ms in ((0.5, 0), (10.9995, 10_000)):
+def test_the_next_tick_is_due_for_the_engine_or_the_lease_clock(node):
+    for due_s, tick_in_ms in ((0.5, 0), (1.0495, 50), (9, 100)):
         node.engine.due = due_s
-        assert node.due_in_ms == due_in_ms
+        assert node.replica.tick_in_ms(100) == tick_in_ms
+
+
+def test_a_tick_reads_the_lease_clock_and_has_the_result_of_the_engine(node):
+    before_ms, node.engine.ticked = node.replica.leases.now_ms, None
+    node.clock.ms += 90
+    assert (node.replica.tick(), node.replica.leases.now_ms) == (None, before_ms + 90)
+
+
+def test_only_a_node_with_a_leader_and_without_news_waits_long_for_its_next_step(node):
+    tick_ms = node.replica.leases.tick_ms()
+    node.commit(c.Renew(handles=tuple(node.replica.state.sessions), sequences=(1,)))
+    assert node.due_in_ms == IDLE_STEP_MS
+    node.commit(NOTE)
+    assert node.due_in_ms == tick_ms
+    node.step()
+    assert node.due_in_ms == IDLE_STEP_MS
+    node.engine.follow("n2", lost_s=1)
+    assert node.due_in_ms == tick_ms
+    node.step()
+    node.engine.follow("n2")
+    assert node.due_in_ms == tick_ms, "the step measures the outage"
+
+
+def test_a_leader_keeps_stepping_while_an_expiry_is_not_applied(node):
+    node.lead().step()
+    assert node.due_in_ms == IDLE_STEP_MS
+    while not node.replica.leases.due():
+        node.step(100)
+    assert 0 <= node.due_in_ms <= node.replica.leases.tick_ms()
+
+
+def test_a_new_role_needs_a_step_at_once(node):
     node.engine.follow("n3")
     assert node.due_in_ms == 0
 

@@ -32,6 +32,10 @@ class RaftCore(Protocol):
 
     def commit_index(self) -> int: ...
 
+    def applied_index(self) -> int:
+        """The last entry that was added to `committed`."""
+        ...
+
     def noop_index(self) -> int:
         """The index of the no-op entry that began this leader's term; 0 on other nodes."""
         ...
@@ -78,6 +82,10 @@ class RaftCore(Protocol):
 
     def append(self, command: bytes) -> int:
         """Appends an entry, to be sent with the next tick. Returns its index."""
+        ...
+
+    def send_appends(self) -> None:
+        """Sends appends now, and begins the next heartbeat interval."""
         ...
 
     def send_soon(self) -> None:

@@ -160,6 +160,10 @@ class Elections:
             and self._clock.engine_s() - self._leader_contact_s < timeout_s
         )
 
+    def is_idle(self) -> bool:
+        """For a follower: whether it has nothing to do until its timer expires."""
+        return not self._rejected and self.has_leader_contact()
+
     def contact_lost_s(self) -> float:
         """For a node that has just noticed that it has no leader: when that began. Silence is
         noticed only after a timeout. An election or a disconnect before then counts from now."""

@@ -398,6 +398,27 @@ class Replicator:
 
     # ---- heartbeat fast path ----
 
+    def is_idle(self) -> bool:
+        """Whether `tick` has the same result as a step without input."""
+        core = self.core
+        if not core.is_leader():
+            is_due = self._clock.engine_s() >= core.due_s()
+            return not (is_due or self._offer) and self.elections.is_idle()
+        return (
+            core.applied_index() == self.journal.last_index
+            and not (self.transferee or self.sender.sends_ahead or self.deferral.peers)
+            and self._has_quorum(self._election_min_s)
+        )
+
+    def tick(self) -> list[tuple[NodeName, peer_pb2.Raft]]:
+        """For an idle node. Returns the leader's heartbeats, if they are due."""
+        self.observe_stalls()
+        if not self.core.is_leader() or self._clock.engine_s() < self.core.due_s():
+            return []
+        self.core.send_appends()
+        messages, self.ready.outbox = self.ready.outbox, []
+        return messages
+
     def try_fast_path(
         self, peer: NodeName, message: peer_pb2.Raft
     ) -> tuple[bool, peer_pb2.Raft | None]:
@@ -552,7 +573,10 @@ class Replicator:
 
     def _has_quorum(self, within_s: float) -> bool:
         """Whether a majority, counting this node, has replied within `within_s`."""
-        return len(self._recent(self.membership.voters, within_s)) + 1 >= self.membership.quorum
+        since_s, count = self._clock.engine_s() - within_s, 1
+        for peer in self.membership.voters:
+            count += self.progress[peer].last_contact_s > since_s
+        return count >= self.membership.quorum
 
     def _recent(self, peers: Sequence[NodeName], within_s: float) -> list[NodeName]:
         """The peers that have replied within `within_s`."""

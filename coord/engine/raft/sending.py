@@ -127,6 +127,11 @@ class Sender:
         urgent, progress.deferred_bytes = self._urgent_bytes + progress.deferred_bytes, 0
         if progress.last_contact_s > self._clock.engine_s():  # See `expect_silence`.
             self.core.set_last_response(peer, progress.last_contact_s)
+        if self.core.next_index(peer) > self._journal.last_index and not self._held:
+            progress.large_entry = None
+            if heartbeat:
+                self._send_append(peer, progress.record_send(self._clock.engine_s()))
+            return
         if transfer := self._snapshot_for(peer, progress):
             while progress.may_send(transfer):
                 self._send_chunk(peer, progress, transfer, progress.window.piece)

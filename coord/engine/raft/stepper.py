@@ -100,6 +100,7 @@ class Stepper(ABC):
         """The term and the last index that are known to be on disk."""
         self._failure: BaseException | None = None
         self._leadership = LeaderStatus(False, None, 0, LogIndex(0))
+        self._context = _EngineContext(self)
 
     @abstractmethod
     def _create_core(self, replicator: Replicator) -> RaftCore:
@@ -110,7 +111,7 @@ class Stepper(ABC):
         self._replicator.membership.bootstrap(())
 
     def start(self) -> StateSnapshot | None:
-        with _EngineContext(self):
+        with self._context:
             self._journal.open()
             snapshot = self._store.load()
             reconcile(self._journal, snapshot)
@@ -138,7 +139,7 @@ class Stepper(ABC):
 
     def expire_election_timer(self) -> None:
         """Has the next step start a pre-vote, which a cluster with a leader rejects."""
-        with _EngineContext(self):
+        with self._context:
             self._replicator.core.expire_election_timer()
 
     def expire_space_check(self) -> None:
@@ -173,7 +174,7 @@ class Stepper(ABC):
         # The fast path must not overtake queued input or acknowledge unsynced state.
         must_wait = self._must_sync and not self._is_reply_in_short_sync(message)
         if not (self._inbox or must_wait or self._failure) and self._leadership.raft_term:
-            with _EngineContext(self):
+            with self._context:
                 handled, reply = self._replicator.try_fast_path(peer, message)
             if handled:
                 return None if reply is None else self._add_grade(reply)
@@ -235,7 +236,7 @@ class Stepper(ABC):
     # ---- the step ----
 
     def step(self, *, expects_proposal: bool = False) -> Ready:
-        with _EngineContext(self):
+        with self._context:
             if self._must_sync:
                 raise BrokenInvariant(
                     "step() was called before sync() made the previous step durable"
@@ -278,6 +279,18 @@ class Stepper(ABC):
             )
             return ready
 
+    def is_idle(self) -> bool:
+        if self._must_sync or self._inbox or self._proposals or self._compact_to:
+            return False
+        return self._leadership.in_contact and self._replicator.is_idle()
+
+    def tick(self) -> list[tuple[NodeName, peer_pb2.Raft]] | None:
+        with self._context:
+            self._health.check_space()
+            if self.is_idle() and not self._health.grade:
+                return self._replicator.tick()
+        return [] if self._clock.engine_s() < self.due_s() else None
+
     def _is_idle_leader(self) -> bool:
         """After most commits the node takes a step only to plan, and proposes nothing."""
         replicator = self._replicator
@@ -304,7 +317,7 @@ class Stepper(ABC):
                 (ready.early if early else ready.outbox).append((peer, message))
 
     def sync(self) -> None:
-        with _EngineContext(self):
+        with self._context:
             installed = self._replicator.installed
             if installed is not None:
                 # The snapshot first: a journal that starts after a missing one is unusable.

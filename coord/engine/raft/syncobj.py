@@ -155,6 +155,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
     def commit_index(self) -> int:
         return int(self.__raftCommitIndex)
 
+    def applied_index(self) -> int:
+        return int(self.__raftLastApplied)
+
     def noop_index(self) -> int:
         return int(self.__noopIDx) if self.is_leader() else 0
 
@@ -192,6 +195,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self.send_soon()
         return index
 
+    def send_appends(self) -> None:
+        self.__sendAppendEntries()
+
     def send_soon(self) -> None:
         self.__newAppendEntriesTime = -inf
 
@@ -211,6 +217,9 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         """The library would move the next index back to `index` despite entries in flight (D5)."""
         node = self.peers[peer]
         next_index = self.__raftNextIndex[node]
+        if index == self.__raftMatchIndex[node] < next_index:  # The reply to a heartbeat.
+            self.__lastResponseTime[node] = _now_s()
+            return
         message = {"next_node_idx": index + 1, "reset": False, "success": True}
         self.__onMessageReceived(node, {"type": "next_node_idx"} | message)
         self.__raftNextIndex[node] = max(next_index, self.__raftMatchIndex[node] + 1)

@@ -102,11 +102,15 @@ class Link(asyncio.Protocol):
         transport = self._transport
         if transport is None or transport.is_closing():
             return False
-        if not (self._unsent or flush):
-            self._loop.call_soon(self._flush)
-        self._unsent += (len(frame).to_bytes(_LENGTH_BYTES, "big"), frame)
-        self._unsent_bytes += len(frame) + _LENGTH_BYTES
         self.sent_since_tick = True
+        length = len(frame).to_bytes(_LENGTH_BYTES, "big")
+        if flush and not self._unsent:
+            transport.write(length + frame)
+            return self._within_limit()
+        if not self._unsent:
+            self._loop.call_soon(self._flush)
+        self._unsent += (length, frame)
+        self._unsent_bytes += len(frame) + _LENGTH_BYTES
         if flush:
             self._flush()
         return self._within_limit()

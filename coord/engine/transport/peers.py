@@ -30,6 +30,7 @@ from coord.limits.logs import RateLimitedLog
 from coord.net import sockets
 from coord.net.addresses import join_address, split_address
 from coord.store.v1 import peer_pb2
+from coord.system.polling import pause
 from coord.tls.names import identifies_node
 
 log = logging.getLogger("coord.peers")
@@ -313,7 +314,7 @@ class PeerLinks:
     async def _keep_alive(self) -> None:
         ticks = min(self._timeout_factor, TICKS_AT_ONCE)
         while True:
-            await asyncio.sleep(ticks * TICK_S)
+            await pause(ticks * TICK_S)
             for link in list(self._links.values()):
                 if link.silent_ticks * ticks >= SILENT_TICKS * self._timeout_factor:
                     link.abort()
@@ -346,20 +347,21 @@ class PeerLinks:
         except DecodeError:
             self.protocol_error(link)
             return
+        kind = envelope.WhichOneof("kind")
         # Only a node that was dialed or has identified itself may refuse, or remove, this one.
-        if envelope.HasField("refusal") and (link.peer or link.dialed):
+        if kind == "refusal" and (link.peer or link.dialed):
             self._warn("refused by node", link.peer or link.dialed, envelope.refusal.reason)
             self._note_refusal(link.peer or link.dialed, envelope.refusal.reason, by_peer=True)
             link.abort()
             if envelope.refusal.removed and self._on_removed is not None:
                 self._on_removed(envelope.refusal.reason)
-        elif link.peer is None and envelope.HasField("hello"):
+        elif link.peer is None and kind == "hello":
             self._handle_hello(link, envelope.hello)
-        elif link.peer is None or not link.ready or envelope.HasField("hello"):
+        elif link.peer is None or not link.ready or kind == "hello":
             link.abort()
-        elif envelope.HasField("fragment"):
+        elif kind == "fragment":
             link.on_fragment(envelope.fragment)
-        elif envelope.fragment_received:
+        elif kind == "fragment_received":
             link.on_receipt()
         elif not self._closing:
             self._on_message(link.peer, envelope)

@@ -194,6 +194,8 @@ class Leadership:
         self._checked_ms = MonoMs(0)
         """When leases were last checked. One that had expired by then causes no further step, or
         the node would spin until that expiry is applied."""
+        self._has_expired = False
+        """Whether there was such a lease."""
 
         # How long a new owner takes to serve, for the history.
         self._decided_ms: dict[GroupName, int] = {}
@@ -477,6 +479,7 @@ class Leadership:
             barrier = Barrier(tokens=(self.raft_term,))
             self._barrier_retry.propose(self._node.proposer, barrier, now_ms)
         due = self._node.leases.due()
+        self._has_expired = bool(due)
         expiring = self._node.check_expiries(state, due) if self.planner else set()
         if self._batch and (now_ms >= self._batch_due_ms or (expiring if self.planner else due)):
             self._propose_renewals(state, now_ms)
@@ -588,6 +591,11 @@ class Leadership:
         due_ms = self._batch.urgency.limit(self._batch.since_ms + window)
         # Busy nodes forward late, and each late batch would get an entry of its own.
         return max(due_ms, self._node.proposed_ms + 4 * window // 3) if self._node.busy else due_ms
+
+    def is_idle(self, state: State) -> bool:
+        """Whether `due_in_ms` covers all that is urgent. Otherwise `propose_due` waits for
+        something without a deadline, or may have to repeat a proposal."""
+        return self.phase is LeaderPhase.ACTIVE and not (state.quiet_ms or self._has_expired)
 
     def due_in_ms(self, now_ms: int) -> int | None:
         """Time until `propose_due` has work, without new input; None: it has none."""

@@ -147,6 +147,9 @@ class Leader:
         """Everything since the previous call."""
         return self.context.proposer.take_output()
 
+    def is_idle(self, state: State) -> bool:
+        return self._leadership is None or self._leadership.is_idle(state)
+
     def due_in_ms(self, now_ms: int) -> int | None:
         return self._leadership.due_in_ms(now_ms) if self._leadership else None
 

@@ -39,6 +39,7 @@ from coord.server.admin.submit import CommandSubmitter
 from coord.server.node_list import recent_reports
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
+from coord.system.polling import pause
 from coord.system.timeouts import scaled
 from coord.wire.api import check_name
 
@@ -46,7 +47,7 @@ log = logging.getLogger("coord.server.membership")
 
 T = TypeVar("T")
 
-PROMOTE_INTERVAL_S: Final = 0.25
+PROMOTE_INTERVAL_S: Final = 0.5
 """How often the leader checks whether a learner has caught up."""
 RETRY_INTERVAL_S: Final = 0.05
 """The pause before retrying a change that has to wait for the previous one."""
@@ -183,7 +184,7 @@ class MembershipHandlers:
     async def run(self) -> None:
         """Promotes learners that have caught up, while this node leads. Runs until cancelled."""
         while True:
-            await asyncio.sleep(scaled(PROMOTE_INTERVAL_S))
+            await pause(scaled(PROMOTE_INTERVAL_S))
             if not self._coordinator.leading:
                 continue
             for node in self._coordinator.state.roster.nodes:

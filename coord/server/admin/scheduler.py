@@ -21,6 +21,7 @@ from coord.node.interface import Coordinator
 from coord.server.admin.drills import Drills, format_outcome
 from coord.server.admin.restart_runner import RestartRunner
 from coord.server.admin.switchover import run_switchover
+from coord.system.polling import pause
 
 log = logging.getLogger("coord.server.keeper")  # Log filters rely on this name.
 
@@ -55,7 +56,7 @@ class Scheduler:
                     self.start_due()
                 except Exception:  # A failure must not stop the scheduler.
                     log.exception("could not check for due scheduled operations")
-                await asyncio.sleep(POLL_INTERVAL_S)
+                await pause(POLL_INTERVAL_S)
         finally:
             for task in self._running.values():
                 task.cancel()

@@ -22,12 +22,15 @@ from coord.core.planning.ranking import Probe
 from coord.core.state import Session
 from coord.net.addresses import validate_address
 from coord.node.interface import Coordinator
+from coord.system.polling import pause
 from coord.system.shortage import Attempt
 from coord.system.timeouts import scaled
 
 log = logging.getLogger("coord.server.prober")
 
 POLL_INTERVAL_S: Final = 0.25
+IDLE_INTERVAL_S: Final = 1.0
+"""The same while no group has probes."""
 INTERVAL_MS: Final = 10_000
 """The interval between probes of a member whose heartbeats arrive."""
 SILENT_INTERVAL_MS: Final = 1_000
@@ -62,7 +65,7 @@ class Prober:
                     self.start_due_probes()
                 except Exception:
                     log.exception("could not start the address probes")
-                await asyncio.sleep(scaled(POLL_INTERVAL_S))
+                await pause(scaled(POLL_INTERVAL_S if self._groups else IDLE_INTERVAL_S))
         finally:
             unsubscribe()
             for task in self._running.values():
@@ -75,13 +78,13 @@ class Prober:
 
     def start_due_probes(self) -> None:
         """Does nothing unless this node is the leader."""
-        if not self._coordinator.leading:
-            self._probed_s.clear()
-            return
         state = self._coordinator.state
         if self._groups is None:
             self._groups = tuple(g.name for g in state.permanent_groups().values() if g.spec.probe)
             self._probed_s = {h: at for h, at in self._probed_s.items() if h in state.sessions}
+        if not self._coordinator.leading:
+            self._probed_s.clear()
+            return
         now_s = asyncio.get_running_loop().time()
         for name in self._groups:
             group = state.groups.get(name)

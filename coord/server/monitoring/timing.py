@@ -9,7 +9,6 @@ A single slow moment is ignored: fsync time is the 99th percentile, and stalls c
 recur. A warning about a lease names one that would hold.
 """
 
-import asyncio
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
@@ -30,6 +29,7 @@ from coord.interfaces import Clock
 from coord.node.interface import Coordinator
 from coord.server.monitoring.renewal_delays import LatePrimary, RenewalDelays
 from coord.store.v1 import peer_pb2
+from coord.system.polling import pause
 from coord.wire.api import duration_to_proto
 
 SAMPLE_INTERVAL_S: Final = 1.0
@@ -313,7 +313,7 @@ class TimingMonitor:
         """Runs until cancelled."""
         while True:
             self.sample()
-            await asyncio.sleep(SAMPLE_INTERVAL_S)
+            await pause(SAMPLE_INTERVAL_S)
 
     def sample(self) -> None:
         silent_ms = self._coordinator.nodes_silent_ms()

@@ -1,6 +1,5 @@
 """The header of every response: the node, its applied index, the Raft term and the leader."""
 
-import asyncio
 from collections.abc import Sequence
 from typing import Final
 
@@ -8,9 +7,10 @@ from coord.api.v1 import types_pb2
 from coord.core.events import Event
 from coord.node.interface import Coordinator, Header
 from coord.server.node_list import build_node_list
+from coord.system.polling import pause
 from coord.system.timeouts import scaled
 
-REFRESH_S: Final = 0.5
+REFRESH_S: Final = 1.0
 """The node list is polled, because snapshots and nodes' reports change it without an event."""
 
 
@@ -31,7 +31,7 @@ class Headers:
         try:
             while True:
                 self._refresh_node_list()
-                await asyncio.sleep(scaled(REFRESH_S))
+                await pause(scaled(REFRESH_S))
         finally:
             unsubscribe()
 

@@ -85,7 +85,8 @@ class OneNode:
         if ready.must_sync:
             self.engine.sync()
         self._use(self.replica.finish(ready))
-        self.due_ms = self.cluster.clock.ms + max(0.1, self.replica.due_in_ms())
+        tick_ms = self.replica.tick_in_ms(self.replica.leases.tick_ms())
+        self.due_ms = self.cluster.clock.ms + max(0.1, min(tick_ms, self.replica.due_in_ms()))
 
     def _use(self, effects: Effects) -> None:
         self.events += effects.events

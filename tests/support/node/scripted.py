@@ -17,6 +17,7 @@ RAFT_TERM = 7
 class ScriptedEngine:
     has_input = low_on_space = False
     poll_ms = 50
+    idle, ticked = False, ()
     roster = (initial_roster(("n1", "n2", "n3")), 0)
 
     def __init__(self):
@@ -54,6 +55,12 @@ class ScriptedEngine:
 
     def observe_report(self, peer, report):
         pass
+
+    def is_idle(self):
+        return self.idle
+
+    def tick(self):
+        return self.ticked
 
     def due_s(self):
         return self.due

@@ -12,7 +12,6 @@ from tests.support.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine
 
 NOTE = c.Note(request_id="r")
 ENCODED = encode_command(NOTE)
-NEVER_MS = 99_000
 
 
 def snapshot_of(state):
@@ -65,4 +64,4 @@ class Node:
 
     @property
     def due_in_ms(self):
-        return self.replica.due_in_ms(NEVER_MS)
+        return self.replica.due_in_ms()

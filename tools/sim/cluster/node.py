@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
+from math import inf
 from typing import Protocol
 
 from coord.core.commands import Command
@@ -164,6 +165,9 @@ class SimNode:
         """Incremented at each start and exit, which cancels the events scheduled before."""
         self._busy = False
         self._next_step_us = -1
+        """When the node next wakes, for a step or a tick. -1: that is not scheduled."""
+        self._step_due_us: float = inf
+        """Before this time, it wakes only for ticks."""
         self._idle_since_ms = -1
         self._idle_steps, self._idle_steps_since_us = 0, 0
         self._led_term = 0
@@ -321,6 +325,16 @@ class SimNode:
             self._schedule_step(self._world.now_us + self._notice_us)
 
     def _schedule_step(self, when_us: int) -> None:
+        self._step_due_us = min(self._step_due_us, when_us)
+        self._schedule_wakeup(when_us)
+
+    def _schedule_tick(self) -> None:
+        self._idle_since_ms = self.clock.node_ms()
+        now_us = self._world.now_us
+        wait_us = min(self.replica.tick_in_ms(SLEEP_MS) * MS, self._step_due_us - now_us)
+        self._schedule_wakeup(now_us + int(max(50, wait_us)))
+
+    def _schedule_wakeup(self, when_us: int) -> None:
         if self._next_step_us < 0 or when_us < self._next_step_us:
             self._next_step_us = when_us
             generation = self._generation
@@ -335,6 +349,12 @@ class SimNode:
         self._check_busy_loop()
         with CrashOnError(self):
             self._replay_idle_ticks()
+            if planned_us < self._step_due_us and (messages := self.replica.tick()) is not None:
+                for peer, message in messages:
+                    self._network.send(self.name, peer, peer_pb2.Envelope(raft=message))
+                self._schedule_tick()
+                return
+            self._step_due_us = inf
             ready = self.replica.step()
             for peer, message in ready.early:
                 self._network.send(self.name, peer, peer_pb2.Envelope(raft=message))
@@ -420,8 +440,9 @@ class SimNode:
         self.waiters.close_unknown(effects.unknown_sessions)
         if effects.snapshot_job is not None:
             self._save(effects.snapshot_job)
-        self._idle_since_ms = self.clock.node_ms()
-        self._schedule_step(self._world.now_us + max(50, self.replica.due_in_ms(SLEEP_MS) * MS))
+        due_us = self._world.now_us + max(50, self.replica.due_in_ms() * MS)
+        self._step_due_us = min(self._step_due_us, due_us)
+        self._schedule_tick()
 
     def _save(self, capture: SnapshotJob) -> None:
         """Saves a snapshot in the background. After a failure, a later snapshot is tried."""
@@ -468,7 +489,7 @@ class SimNode:
             if self.replica.has_input:
                 self.wake()
             elif envelope.HasField("talk"):
-                self._schedule_step(self._world.now_us + self.replica.due_in_ms(SLEEP_MS) * MS)
+                self._schedule_step(self._world.now_us + self.replica.due_in_ms() * MS)
 
         self._handle(handle, wakes=False)
 
