@@ -12,7 +12,7 @@
 without using the rest of `ready`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum
 from math import inf
@@ -113,6 +113,14 @@ class PeerStatus:
     """On the leader: the peer has all entries up to this index on disk."""
     last_contact_s: float = 0.0
     """On the leader: the `engine_s` send time of the newest message that the peer replied to."""
+
+
+class LeadershipCheck(NamedTuple):
+    """A point in a leader's term. Only replies to later messages confirm that it still led then."""
+
+    raft_term: int
+    sequences: Mapping[NodeName, int]
+    """The last message that each peer had been sent."""
 
 
 class LeaderStatus(NamedTuple):
@@ -245,6 +253,15 @@ class Engine(Protocol):
 
     def due_s(self) -> float:
         """`engine_s` at which the next step or tick is needed even if nothing happens."""
+        ...
+
+    def check_leadership(self) -> LeadershipCheck:
+        """For a leader: has the next step send appends, whose replies decide `confirmed_index`."""
+        ...
+
+    def confirmed_index(self, check: LeadershipCheck) -> LogIndex | None:
+        """The end of the log, which has everything that any leader had committed before the check.
+        None until a majority has shown that, and after this node has stepped down."""
         ...
 
     def limit_backoff(self, lease_ms: int | None) -> None:

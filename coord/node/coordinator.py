@@ -42,6 +42,7 @@ from coord.node.forwarding import Forwarder, Handler
 from coord.node.health_log import HealthLog
 from coord.node.interface import Header, MemberFacts, MemberStream
 from coord.node.leader.leadership import LeaderPhase
+from coord.node.leader.reads import READ_BIT
 from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.receipts import Shown
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
@@ -634,10 +635,10 @@ class Coordinator:
         if not waiter.done():
             waiter.set_exception(error)
 
-    async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5_000, commits: bool = False) -> None:
         if self.apply_monitor.behind:
             raise fallen_behind(self.name)
-        token = self._new_token()
+        token = self._new_token() | (0 if commits else READ_BIT)
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiters.barriers[token] = waiter
         self._replica.read_barrier(token)

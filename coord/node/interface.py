@@ -197,9 +197,9 @@ class Coordinator(Protocol):
         """Takes a client's receipt. If that proves a rollback, the cluster recovers from it."""
         ...
 
-    async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5_000, commits: bool = False) -> None:
         """Returns once `state` has everything that was committed anywhere before this call.
-        Raises Unavailable."""
+        With `commits`, a majority has also written an entry since. Raises Unavailable."""
         ...
 
     async def call_leader(

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import islice
 
-from coord.core.ids import NodeName
+from coord.core.ids import LogIndex, NodeName
 from coord.engine.window import MIN_BYTES, SLOWEST_BYTES_PER_S
 from coord.errors import CoordError, NotLeader, OutcomeUnknown, TooMuch, Unavailable
 
@@ -50,6 +50,8 @@ class PendingRequests:
         """`unanswered` of the latest requests that ended as OutcomeUnknown, for their retries."""
         self._barriers: dict[int, tuple[NodeName | None, int]] = {}
         """Pending read barriers by token: (node that it was sent to, time of sending)."""
+        self._confirmed: dict[int, LogIndex] = {}
+        """Those of them that pass without an entry, once this index is applied."""
         self.resend_ms = RESEND_MS
 
     def __bool__(self) -> bool:
@@ -96,6 +98,18 @@ class PendingRequests:
     def remove_barriers(self, tokens: Iterable[int]) -> None:
         for token in tokens:
             self._barriers.pop(token, None)
+            self._confirmed.pop(token, None)
+
+    def confirm_barriers(self, tokens: Iterable[int], index: LogIndex) -> None:
+        """The first answer stays unless a later leader's log is shorter. Otherwise a node that
+        lags by more than RESEND_MS would never pass."""
+        for token in self._barriers.keys() & tokens:
+            self._confirmed[token] = min(index, self._confirmed.get(token, index))
+
+    def take_passed(self, applied: LogIndex) -> tuple[int, ...]:
+        passed = tuple(token for token, index in self._confirmed.items() if index <= applied)
+        self.remove_barriers(passed)
+        return passed
 
     @property
     def request_ids(self) -> list[str]:

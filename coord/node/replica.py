@@ -248,7 +248,9 @@ class Replica:
 
     @property
     def has_input(self) -> bool:
-        return bool(self._inbox) or self._engine.has_input
+        if self._inbox or self._engine.has_input:
+            return True
+        return (reads := self.leader.reads) is not None and reads.has_confirmed
 
     def connected(self, peer: NodeName) -> None:
         self._engine.connected(peer)
@@ -320,7 +322,7 @@ class Replica:
 
     def read_barrier(self, token: int) -> None:
         """Requests a barrier. Once `Passed` has the token, the state includes everything that was
-        committed before this call."""
+        committed before this call. A token with `reads.READ_BIT` may pass without an entry."""
         self._pending.add_barrier(token)
 
     def examine_receipt(self, shown: receipts.Shown) -> bool:
@@ -413,7 +415,10 @@ class Replica:
                         self.leader.add_request(
                             peer, message.forward.request_id, message.forward.command
                         )
-                    self.leader.add_barriers(message.forward.barriers)
+                    self.leader.add_barriers(peer, message.forward.barriers)
+                case "confirmed":
+                    confirmed = message.confirmed
+                    self._pending.confirm_barriers(confirmed.barriers, LogIndex(confirmed.index))
                 case "declined":
                     self._on_declined(
                         message.declined.request_id,
@@ -459,7 +464,7 @@ class Replica:
                 self._forward_request(leader, request_id, command)
         tokens = self._pending.barriers_due(leader, now_ms)
         if tokens and local:
-            self.leader.add_barriers(tokens)
+            self.leader.add_barriers(None, tokens)
         elif tokens:
             self._send(leader, peer_pb2.Talk(forward=peer_pb2.Forward(barriers=tokens)))
 
@@ -514,6 +519,7 @@ class Replica:
         if ready.committed or ready.install is not None:
             self.vouching.follow(self.state)
             self._applied_change = set(map(type, effects.events)) != {Renewed}
+        self._answer_reads(effects.events)
         output = self.leader.take_output()
         self._send_declines(output)
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
@@ -525,6 +531,16 @@ class Replica:
         if ready.committed and not self._saving:
             effects.snapshot_job = self._start_snapshot(ready.committed[-1])
         return effects
+
+    def _answer_reads(self, events: list[Event]) -> None:
+        reads = self.leader.reads
+        for origin, tokens, index in reads.take_confirmed() if reads else ():
+            if origin is None:
+                self._pending.confirm_barriers(tokens, index)
+            else:
+                self._send(origin, peer_pb2.Talk(confirmed={"barriers": tokens, "index": index}))
+        if self._pending and (passed := self._pending.take_passed(self.state.applied)):
+            events.append(Passed(passed))
 
     def _is_recent_checkpoint(self, events: list[Event]) -> bool:
         match events:

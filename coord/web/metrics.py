@@ -338,7 +338,7 @@ class Metrics:
             return
         self._next_commit_s = started_s + COMMIT_INTERVAL_S
         with suppress(CoordError):  # A failed commit is recorded with its duration too.
-            await self._coordinator.read_barrier(timeout_ms=COMMIT_TIMEOUT_MS)
+            await self._coordinator.read_barrier(timeout_ms=COMMIT_TIMEOUT_MS, commits=True)
         self._histograms[COMMIT].observe(self._now_s() - started_s)
 
     async def _collect(self) -> list[Metric]:

@@ -123,7 +123,7 @@ def active(**spec):
 def test_a_follower_keeps_nothing_for_a_later_term():
     node = Node()
     node.beats(handles=[1], sequences=[1])
-    node.leader.add_barriers([5])
+    node.leader.add_barriers(None, [5])
     node.request()
     assert (node.step(), node.due_in_ms) == ([], None)
     assert node.declined == [("n2", "r", NotLeader)]
@@ -200,7 +200,7 @@ def test_a_new_term_starts_without_the_state_of_the_last(elected_again):
     node.report(node.primary, progress=5)
     node.leader.record_probe(node.state, 1, Probe(False, "refused"))
     node.beats(handles=[1], sequences=[1])
-    node.leader.add_barriers([5])
+    node.leader.add_barriers(None, [5])
     node.request()
     node.engine.lead(RAFT_TERM + 1) if elected_again else node.engine.follow("n2")
     node.update()
@@ -662,8 +662,8 @@ def test_the_view_has_the_timers_of_the_planner():
 
 def test_barriers_are_proposed_together_and_once():
     node = active()
-    node.leader.add_barriers([5])
-    node.leader.add_barriers([6])
+    node.leader.add_barriers(None, [5])
+    node.leader.add_barriers(None, [6])
     assert node.due_in_ms == 0
     assert (node.step(), node.step()) == ([c.Barrier(tokens=(5, 6))], [])
 
@@ -682,7 +682,7 @@ def test_requests_that_cannot_be_proposed_are_declined(monkeypatch):
     node.leader.add_request(None, "garbage", b"\xff")
     node.request()
     node.leader.add_request("n3", "third", b"")
-    node.leader.add_barriers([5])
+    node.leader.add_barriers(None, [5])
     node.engine.refusal = TooMuch("the disk is full")
     assert node.step() == []
     assert node.declined == [

@@ -6,7 +6,9 @@ from functools import partial
 
 from coord.config.load import DRIFT_MAX_PPM
 from coord.core.ids import GroupName
+from coord.node.coordinator import BARRIER_BIT
 from coord.node.leader.leadership import LeaderPhase
+from coord.node.leader.reads import READ_BIT
 from tools.sim.checks.clocks import check_clocks
 from tools.sim.checks.lock_blocks import check_kept_slots
 from tools.sim.checks.minority import MinorityPhase
@@ -479,7 +481,7 @@ class Simulation:
         """Starts a linearizable read at a random node, and schedules the next one."""
         rng = self._root.child(f"read {self.world.now_us}")
         node = rng.one_of(self.nodes)
-        node.read(1 << 62 | self.world.now_us, self.checker.last_applied)
+        node.read(BARRIER_BIT | READ_BIT | self.world.now_us, self.checker.last_applied)
         self.world.after(rng.between(0.2, 4) * self.options.time_scale * SECOND, self._start_read)
 
     # ---- for faults ----

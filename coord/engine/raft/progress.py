@@ -40,6 +40,9 @@ class FollowerProgress:
     """The send time of the newest message that the follower has replied to, plus the time that it
     may have waited behind bulk data."""
     sequence: int = 0
+    accepted: int = 0
+    """The sequence number of the last message that the follower has accepted. Other replies do not
+    count, because one of them is sent before its message has arrived."""
     window: Window = field(default_factory=Window)
     large_entry: EntrySender | None = None
     """The entry that is being sent in parts."""

@@ -14,6 +14,7 @@ from coord.core.nodes import Roster
 from coord.engine.interface import (
     Contradiction,
     EngineStatus,
+    LeadershipCheck,
     PeerStatus,
     RaftRole,
     Ready,
@@ -379,7 +380,7 @@ class Replicator:
         sent = progress.record_reply(reply.sequence, self._clock.engine_s(), disk_ms / 1000)
         self.core.set_last_response(peer, progress.last_contact_s)
         if reply.success:
-            self.core.handle_ack(peer, reply.next_index - 1)
+            self._on_accepted(peer, reply)
         elif reply.reset and progress.may_rewind(reply.sequence):
             if peer not in self.membership.voters:
                 self.core.reset_match_index(peer)
@@ -395,6 +396,20 @@ class Replicator:
             self.sender.on_reply(peer, progress, sent, reply)
         if self._has_unsent(peer) or self.sender.sends_ahead:
             self._replied[peer] = None
+
+    def _on_accepted(self, peer: NodeName, reply: peer_pb2.AppendReply) -> None:
+        self.progress[peer].accepted = reply.sequence
+        self.core.handle_ack(peer, reply.next_index - 1)
+
+    def is_confirmed(self, check: LeadershipCheck) -> bool:
+        """Whether a majority has accepted a message that this leader sent after the check."""
+        if not self.core.is_leader() or self._term() != check.raft_term:
+            return False
+        confirming = sum(
+            self.progress[peer].accepted > check.sequences.get(peer, 0)
+            for peer in self.membership.voters
+        )
+        return confirming + self.membership.is_voter >= self.membership.quorum
 
     # ---- heartbeat fast path ----
 
@@ -440,7 +455,7 @@ class Replicator:
                 if sent := progress.record_reply(reply.sequence, self._clock.engine_s()):
                     self.slow_links.record_reply(peer, sent)
                 self.core.set_last_response(peer, progress.last_contact_s)
-                self.core.handle_ack(peer, reply.next_index - 1)
+                self._on_accepted(peer, reply)
                 return True, None
             case _:
                 return False, None

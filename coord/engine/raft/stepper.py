@@ -19,6 +19,7 @@ from coord.core.nodes import Roster
 from coord.engine.interface import (
     DiskGrade,
     EngineStatus,
+    LeadershipCheck,
     LeaderStatus,
     LogTail,
     RaftRole,
@@ -368,6 +369,15 @@ class Stepper(ABC):
         if self._inbox or self._proposals:
             return now_s
         return max(now_s, min(self._replicator.core.due_s(), self._replicator.backoff.due_s()))
+
+    def check_leadership(self) -> LeadershipCheck:
+        replicator = self._replicator
+        replicator.core.send_soon()
+        sequences = {peer: progress.sequence for peer, progress in replicator.progress.items()}
+        return LeadershipCheck(replicator.core.term(), sequences)
+
+    def confirmed_index(self, check: LeadershipCheck) -> LogIndex | None:
+        return LogIndex(self._journal.last_index) if self._replicator.is_confirmed(check) else None
 
     def limit_backoff(self, lease_ms: int | None) -> None:
         self._replicator.backoff.limit_for_lease(lease_ms)

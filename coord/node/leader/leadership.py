@@ -7,7 +7,7 @@ not have to wait for a second lease either.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from math import inf
@@ -69,6 +69,7 @@ from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
 from coord.node.leader.bootstrap import LEVEL_WAIT_MS, Bootstrap, LevelRaiser
 from coord.node.leader.member_reports import MemberReports
 from coord.node.leader.proposer import Origin, Proposer, Retry
+from coord.node.leader.reads import READ_BIT, Reads
 from coord.node.leader.rollback_check import RollbackCheck
 from coord.node.pending import REQUESTS_MAX, not_leader
 from coord.node.serving import ServingReports
@@ -188,7 +189,9 @@ class Leadership:
         """Requests to open a session that wait for `RollbackCheck.opens_from_ms`. Together with
         `_requests`, there are at most REQUESTS_MAX."""
         self._barriers: list[int] = []
-        """The tokens of read barriers. They share one entry in the next step, in any phase."""
+        """The tokens of barriers that share one entry in the next step, in any phase."""
+        self.reads = Reads(node.engine)
+        """The barriers that need no entry."""
         self.planner: Planner | None = None
         """Exists exactly in ACTIVE. It begins by checking all groups, so it misses no change."""
         self._checked_ms = MonoMs(0)
@@ -380,8 +383,10 @@ class Leadership:
         else:
             self._requests.append((origin, request_id, command))
 
-    def add_barriers(self, tokens: Iterable[int]) -> None:
-        self._barriers.extend(tokens)
+    def add_barriers(self, origin: Origin, tokens: Sequence[int]) -> None:
+        read_bit = READ_BIT if self.phase is LeaderPhase.ACTIVE else 0
+        self.reads.add(origin, (token for token in tokens if token & read_bit))
+        self._barriers.extend(token for token in tokens if not token & read_bit)
 
     def observe(self, state: State, events: list[Event], now_ms: int) -> None:
         """Updates the leader's state and the planner with applied events."""
@@ -462,6 +467,7 @@ class Leadership:
         # Even before heartbeats, whose acknowledgement would let a member use a repeated term.
         if self.phase is not LeaderPhase.CATCHING_UP:
             self._node.rollback.propose_due(state)
+        self.reads.check()
         if self._barriers:
             tokens, self._barriers = tuple(self._barriers), []
             self._node.proposer.propose(Barrier(tokens=tokens))
@@ -610,7 +616,7 @@ class Leadership:
             delays.append(self._barrier_retry.due_ms - now_ms)
         if self.planner is None:
             return max(0, min(delays)) if delays else None
-        if self._requests or self._barriers:
+        if self._requests or self._barriers or self.reads.new:
             return 0
         if self._early_opens:
             delays.append(self._node.rollback.opens_from_ms - now_ms)

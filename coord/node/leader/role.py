@@ -1,6 +1,6 @@
 """Begins and ends this node's leaderships, and passes the node's input to the current one."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 
 from coord.core.events import (
     Event,
@@ -22,6 +22,7 @@ from coord.node.leader.bootstrap import Bootstrap, LevelRaiser
 from coord.node.leader.leadership import LeaderContext, LeaderPhase, Leadership
 from coord.node.leader.member_reports import MemberReports
 from coord.node.leader.proposer import LeaderOutput, Origin, Proposer
+from coord.node.leader.reads import Reads
 from coord.node.leader.rollback_check import RollbackCheck
 from coord.node.pending import not_leader
 from coord.store.v1 import peer_pb2
@@ -116,9 +117,13 @@ class Leader:
         else:
             self.context.proposer.decline(origin, request_id, not_leader())
 
-    def add_barriers(self, tokens: Iterable[int]) -> None:
+    def add_barriers(self, origin: Origin, tokens: Sequence[int]) -> None:
         if self._leadership:
-            self._leadership.add_barriers(tokens)
+            self._leadership.add_barriers(origin, tokens)
+
+    @property
+    def reads(self) -> Reads | None:
+        return self._leadership and self._leadership.reads
 
     def record_probe(self, state: State, session: Handle, probe: Probe) -> None:
         if self._leadership and self.phase is LeaderPhase.ACTIVE and session in state.sessions:

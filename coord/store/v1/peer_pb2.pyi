@@ -212,7 +212,7 @@ class SnapshotChunk(_message.Message):
     def __init__(self, last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., previous_index: _Optional[int] = ..., previous_term: _Optional[int] = ..., last_command: _Optional[bytes] = ..., offset: _Optional[int] = ..., total_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., sequence: _Optional[int] = ..., nodes: _Optional[bytes] = ..., acked_index: _Optional[int] = ...) -> None: ...
 
 class Talk(_message.Message):
-    __slots__ = ("beats", "forward", "declined", "strangers", "ask_held", "held", "call", "answered", "node_report", "drill", "waiting", "vouching", "consent")
+    __slots__ = ("beats", "forward", "declined", "strangers", "ask_held", "held", "call", "answered", "node_report", "drill", "waiting", "vouching", "consent", "confirmed")
     BEATS_FIELD_NUMBER: _ClassVar[int]
     FORWARD_FIELD_NUMBER: _ClassVar[int]
     DECLINED_FIELD_NUMBER: _ClassVar[int]
@@ -226,6 +226,7 @@ class Talk(_message.Message):
     WAITING_FIELD_NUMBER: _ClassVar[int]
     VOUCHING_FIELD_NUMBER: _ClassVar[int]
     CONSENT_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMED_FIELD_NUMBER: _ClassVar[int]
     beats: Beats
     forward: Forward
     declined: Declined
@@ -239,7 +240,8 @@ class Talk(_message.Message):
     waiting: NodeReport
     vouching: Vouching
     consent: Consent
-    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ..., vouching: _Optional[_Union[Vouching, _Mapping]] = ..., consent: _Optional[_Union[Consent, _Mapping]] = ...) -> None: ...
+    confirmed: Confirmed
+    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ..., vouching: _Optional[_Union[Vouching, _Mapping]] = ..., consent: _Optional[_Union[Consent, _Mapping]] = ..., confirmed: _Optional[_Union[Confirmed, _Mapping]] = ...) -> None: ...
 
 class Vouching(_message.Message):
     __slots__ = ("disk", "ask_vouch", "vouched", "ask_consent")
@@ -432,6 +434,14 @@ class Forward(_message.Message):
     command: bytes
     barriers: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, request_id: _Optional[str] = ..., command: _Optional[bytes] = ..., barriers: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class Confirmed(_message.Message):
+    __slots__ = ("barriers", "index")
+    BARRIERS_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    barriers: _containers.RepeatedScalarFieldContainer[int]
+    index: int
+    def __init__(self, barriers: _Optional[_Iterable[int]] = ..., index: _Optional[int] = ...) -> None: ...
 
 class Declined(_message.Message):
     __slots__ = ("request_id", "error", "message")

@@ -296,7 +296,7 @@ class OneNode:
             raise error_from_name(outcome.error, outcome.message)
         return outcome
 
-    async def read_barrier(self, *, timeout_ms: int = 5_000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5_000, commits: bool = False) -> None:
         self.read_barriers += 1
         if not self.quorum:
             raise Unavailable("no majority of nodes answers", leader="")

@@ -82,7 +82,7 @@ class FakeNode:
         left_ms = self.leases_ms.get(session)
         return None if left_ms is None else MemberFacts(lease_left_ms=left_ms)
 
-    async def read_barrier(self, *, timeout_ms: int = 5000) -> None:
+    async def read_barrier(self, *, timeout_ms: int = 5000, commits: bool = False) -> None:
         if not self.engine.quorum:
             raise Unavailable("no majority")
 

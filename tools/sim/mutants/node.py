@@ -9,6 +9,7 @@ from coord.core.events import GroupChanged
 from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
 from coord.core.vouching import Consents
+from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer
@@ -212,6 +213,11 @@ def reads_at_once(patches: Patches) -> None:
             self._check_reads([token])
 
     patches.wrap(SimNode, "read", read)
+
+
+@mutant("a majority confirms the leader of a read", faults=("slow_network", "isolate_node"))
+def leader_trusts_itself(patches: Patches) -> None:
+    patches.replace(Replicator, "is_confirmed", lambda self, _: self.core.is_leader())
 
 
 @mutant(

@@ -1,0 +1,103 @@
+"""A linearizable read needs a majority's confirmation of the leader, but no log entry."""
+
+import pytest
+
+from coord.core.commands import Note
+from coord.core.events import Passed
+from coord.node.coordinator import BARRIER_BIT
+from coord.node.leader.reads import READ_BIT
+from coord.node.receipts import Receipts
+from coord.node.replica import CHECKPOINT_TOKEN
+from coord.store.v1.peer_pb2 import AppendReply, Raft
+from tests.support.engine.single_engine import SingleEngine
+from tests.support.node.replicas import Replicas
+
+TOKEN = BARRIER_BIT | READ_BIT
+
+
+def read(node):
+    """Starts a read, and returns whether it has passed."""
+    node.replica.read_barrier(TOKEN)
+    node.due_ms = node.cluster.clock.ms
+    return lambda: Passed((TOKEN,)) in node.events
+
+
+def settled(size=3):
+    replicas = Replicas(size)
+    leader = replicas.settle()
+    replicas.run(2000)
+    return replicas, leader
+
+
+@pytest.mark.parametrize("size", [1, 3, 5])
+def test_a_read_at_any_node_passes_within_two_round_trips_and_writes_nothing(size):
+    replicas, leader = settled(size)
+    last_index = leader.engine.status().last_index
+    for node in replicas.nodes.values():
+        replicas.until(read(node), within_ms=5, what="the read passed")
+    assert leader.engine.status().last_index == last_index
+
+
+def test_a_deposed_leader_that_has_not_noticed_passes_no_read():
+    replicas, old = settled()
+    replicas.cut = {frozenset((old.name, other.name)) for other in replicas.others(old.name)}
+    old.alive = False  # It is frozen.
+    new = replicas.settle()
+    index = replicas.submit(new, Note(request_id="r")).index
+    old.alive = True
+    has_passed = read(old)
+    replicas.run(2000)
+    assert not has_passed()
+    replicas.cut = set()
+    replicas.until(has_passed, what="the read passed")
+    assert old.replica.state.applied >= index
+
+
+def test_a_follower_that_lags_passes_a_read_only_with_the_leaders_log():
+    replicas, leader = settled()
+    slow, _ = replicas.others(leader.name)
+    slow.sync_ms = 120
+    index = replicas.submit(leader, Note(request_id="r")).index
+    has_passed = read(slow)
+    assert slow.replica.state.applied < index
+    replicas.until(has_passed, what="the read passed")
+    assert slow.replica.state.applied >= index
+
+
+def test_a_leader_of_an_earlier_release_answers_with_an_entry(monkeypatch):
+    replicas, leader = settled()
+    monkeypatch.setattr("coord.node.leader.leadership.READ_BIT", 0)
+    last_index = leader.engine.status().last_index
+    replicas.until(read(next(replicas.others(leader.name))), within_ms=50, what="the read passed")
+    assert leader.engine.status().last_index == last_index + 1
+
+
+def test_tokens_that_need_an_entry_lack_the_bit():
+    receipts = [Receipts("", seed=bytes([seed]))._token for seed in range(64)]
+    assert not any(token & READ_BIT for token in (CHECKPOINT_TOKEN, BARRIER_BIT, *receipts))
+
+
+@pytest.mark.parametrize(
+    ("later", "fields", "raft_term", "confirms"),
+    [
+        (1, {"success": True}, 0, True),
+        (0, {"success": True}, 0, False),
+        (1, {"success": False}, 0, False),
+        (1, {"success": True}, -1, False),
+    ],
+    ids=["accepted", "an earlier append", "not accepted", "an earlier term"],
+)
+def test_only_an_accepted_later_append_confirms(later, fields, raft_term, confirms):
+    leader = SingleEngine()
+    leader.append("n2", 1, (1, 0), 1)
+    raft_term += leader.become_leader()
+    check = leader.engine.check_leadership()
+    assert leader.engine.confirmed_index(check) is None
+    [sent] = [one.append for peer, one in leader.step().outbox if peer == "n2"]
+    last_index = leader.engine.status().last_index
+    reply = AppendReply(sequence=sent.sequence - 1 + later, next_index=last_index + 1, **fields)
+    leader.engine.receive("n2", Raft(raft_term=raft_term, append_reply=reply))
+    leader.step()
+    assert leader.engine.confirmed_index(check) == (last_index if confirms else None)
+    leader.append("n3", 9, (1, 0))
+    assert leader.engine.confirmed_index(check) is None
