@@ -123,7 +123,7 @@ class Leader:
 
     @property
     def reads(self) -> Reads | None:
-        return self._leadership and self._leadership.reads
+        return self._leadership.reads if self._leadership else None
 
     def record_probe(self, state: State, session: Handle, probe: Probe) -> None:
         if self._leadership and self.phase is LeaderPhase.ACTIVE and session in state.sessions:
