@@ -322,17 +322,19 @@ def rollout_of(shop, *written, running=True):
 
 
 @pytest.mark.parametrize(
-    ("running", "order"),
+    ("running", "users", "order"),
     [
-        (False, ["agent orders", "router orders", "agent web"]),
-        (True, ["router orders", "agent web", "agent orders"]),
+        (False, (), ["agent orders", "router orders", "agent web"]),
+        (True, (), ["agent web", "agent orders", "router orders"]),
+        (True, ("users.txt",), ["router orders", "agent web", "agent orders"]),
     ],
 )
 def test_a_database_is_deployed_before_its_programs_unless_they_need_a_new_password(
-    shop, running, order
+    shop, running, users, order
 ):
     shop.write("agent.d/orders.conf", USES_ORDERS)
-    stages = rollout_of(shop, "app-password", "orders.env", running=running)._stages()
+    (shop.directory / "services/orders/users.txt").touch()
+    stages = rollout_of(shop, "app-password", "orders.env", *users, running=running)._stages()
     units = (task.step.unit for stage in stages for task in stage)
     assert [*dict.fromkeys(f"{unit.kind} {unit.group}" for unit in units)] == order
 

@@ -92,7 +92,8 @@ class Rollout:
         def stage(task: Task) -> int:
             unit = task.step.unit
             if unit.group in self._with_new_password:
-                return 0 if unit.kind == "router" and task.step.verb == "update" else 2
+                pools = any(file.path.endswith("/users.txt") for file in task.step.write)
+                return 0 if pools and unit.kind == "router" and task.step.verb == "update" else 2
             return 0 if unit.group in used else 1
 
         return [[task for task in tasks if stage(task) == number] for number in range(3)]
