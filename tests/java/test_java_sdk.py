@@ -369,6 +369,9 @@ SPRING_POM = """\
     <version>{boot}</version>
   </parent>
   <artifactId>shop</artifactId>
+  <properties>
+    <grpc-java.version>{grpc}</grpc-java.version>
+  </properties>
   <dependencies>
     <dependency>
       <groupId>org.springframework.boot</groupId>
@@ -400,8 +403,10 @@ async def test_the_spring_boot_application_of_the_guide(tmp_path, stack, start, 
     source = tmp_path / "shop/src/main/java/shop/Shop.java"
     source.parent.mkdir(parents=True)
     source.write_text(re.search(r"(?s)```java\n(package shop;.*?)```", guide)[1])
+    own_grpc = re.search("<grpc.version>(.*?)<", (SDK / "pom.xml").read_text())[1]
     with installed(jars) as version:
-        (tmp_path / "shop/pom.xml").write_text(SPRING_POM.format(boot=boot, version=version))
+        pom = SPRING_POM.format(boot=boot, version=version, grpc=own_grpc)
+        (tmp_path / "shop/pom.xml").write_text(pom)
         maven("package", cwd=tmp_path / "shop")
     # With this hold, only a member that has left hands over.
     cluster = await one_node(stack, tmp_path, LONG_LEASE + GROUP + 'hold = "5m"\n')

@@ -177,7 +177,7 @@ final class Clock {
     }
   }
 
-  private static long readSeconds(String path) throws IOException {
+  static long readSeconds(String path) throws IOException {
     try {
       return Math.round(Double.parseDouble(read(path).strip().split(" ", 2)[0]) * 1000) * MS;
     } catch (NumberFormatException e) {

@@ -132,7 +132,11 @@ final class Session {
 
   private synchronized void end() {
     if (!workers.isEmpty()) {
-      Exit.killAndHalt(client);
+      try {
+        Exit.killAndHalt(client);
+      } finally {
+        Runtime.getRuntime().halt(Exit.STATUS); // Even loading a class can fail.
+      }
     }
     client.sessions.remove(this);
     left.complete(result);

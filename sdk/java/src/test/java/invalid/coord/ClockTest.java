@@ -8,6 +8,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.condition.EnabledOnOs;
+import org.junit.jupiter.api.condition.OS;
 
 class ClockTest {
   private long steady = -77 * SECOND; // nanoTime may be negative.
@@ -51,6 +53,14 @@ class ClockTest {
   void timeThatPassesCountsOnce() throws IOException {
     pass(600 * SECOND);
     assertEquals(600 * SECOND, clock.now() - start);
+  }
+
+  @Test
+  @EnabledOnOs(OS.LINUX)
+  void theUptimeIsReadableInAnInterruptedThread() throws IOException {
+    Thread.currentThread().interrupt();
+    long uptime = Clock.readSeconds("/proc/uptime");
+    assertTrue(Thread.interrupted() && uptime > 0);
   }
 
   @Test
