@@ -32,7 +32,7 @@ def parse() -> argparse.Namespace:
         "executables",
         nargs="+",
         metavar="EXECUTABLE",
-        help="a command, in quotes if it has arguments; or python, go, node or javascript",
+        help="a command, in quotes if it has arguments; or python, go, java, node or javascript",
     )
     add("--rounds", type=int, default=1, metavar="N", help="run each scenario N times")
     add(

@@ -29,7 +29,7 @@ class Client:
 
 
 def prepare(argument: str, folder: Path) -> Client:
-    """Writes only to `folder`, and to the caches of npm and Go."""
+    """Writes only to `folder`, to sdk/java/target, and to the caches of npm, Maven and Go."""
     match argument:
         case "python":
             command = [sys.executable, "-P", str(Path(__file__).with_name("python_member.py"))]
@@ -37,6 +37,10 @@ def prepare(argument: str, folder: Path) -> Client:
             command = ["node", str(install_javascript(folder) / "conformance.js")]
         case "node":
             command = ["node", str(install_node(folder) / "conformance.mjs")]
+        case "java":
+            from tools.conformance.java import build_java  # It imports this module.
+
+            command = build_java(folder)
         case "go":
             command = [build_go(ROOT / "sdk/go", folder)]
         case _:

@@ -21,12 +21,13 @@ needs = pytest.mark.needs
         pytest.param(["python"], OTHER_FAULTS, id="python"),
         pytest.param(["javascript"], OTHER_FAULTS, id="javascript", marks=needs("npm")),
         pytest.param(["go"], OTHER_FAULTS, id="go", marks=needs("go")),
+        pytest.param(["java"], OTHER_FAULTS, id="java", marks=needs("javac", "maven")),
         pytest.param(["node"], OTHER_FAULTS, id="node", marks=needs("npm")),
         pytest.param(
-            ["python", "javascript", "go", "node"],
+            ["python", "javascript", "go", "java", "node"],
             NODE_FAULTS,
             id="nodes",
-            marks=needs("npm", "go"),
+            marks=needs("npm", "go", "javac", "maven"),
         ),
     ],
 )
