@@ -55,6 +55,7 @@ const refused = (requestId: string, reason: string): Event =>
   message({ openFailed: { requestId, reason } })
 const ack = (name: string, sequence: number, appliedIndex = 1000): Event =>
   message({ header: { appliedIndex }, acks: { acks: [{ sessionId: id(name), sequence }] } })
+const advice = (heartbeatSteps: number): Event => message({ acks: { heartbeatSteps } })
 const roles = (name: string, index: number, term: number | string, more: Roles = {}): Event =>
   message({ roles: { sessionId: id(name), index, owned: term ? [{ term }] : [], ...more } })
 const request = (name: string, term: number): Event =>
@@ -282,4 +283,34 @@ test('random events never let work outlast its lease', () => {
     }
   }
   assert.ok(starts >= 300, `only ${starts} terms started`)
+})
+
+test('heartbeats move to the advised step', () => {
+  // The wall clock shows that time at the second heartbeat. Session c has the second step.
+  for (const [steps, wall, third, fourth] of [
+    [1, 400, 1300, 2000],
+    [2, 450, 1600, 2300],
+    [1, -300, 1300, 2000], // Before 1970.
+    [1, 600, 1234, 1800], // A third of the interval is the least.
+    [1, 699, 1700, 2400], // The timer seems early.
+  ] as const) {
+    const machine = newMachine()
+    machine.wallOffset = wall - 1000 - START
+    // prettier-ignore
+    play([
+      [0, tick, 'open 1'], [0, opened('c'), 'beat 1'], [80, advice(steps), ''], [1000, tick, 'beat 2'],
+      [third - 1, tick, ''], [third, tick, 'beat 3'], [fourth - 1, tick, ''], [fourth, tick, 'beat 4']], machine)
+  }
+})
+
+test('no advice or wall clock delays a heartbeat', () => {
+  const machine = newMachine()
+  play(PROMOTION.slice(0, 2), machine)
+  for (let i = 1; i < 1000; i++) {
+    const now = START + 1000 * i
+    advice([0, 1, 7, 700, 701, 2 ** 32 - 1][i % 6]!)(machine, now, undefined as never)
+    machine.wallOffset = Math.sin(i) * 1e13
+    const gap = machine.step(now).wake - now
+    assert.ok(gap > 233 && gap <= 700, `a gap of ${gap}`)
+  }
 })

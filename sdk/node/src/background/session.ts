@@ -126,6 +126,7 @@ export class Session {
       if (exiting) await new Promise(() => {})
       const now = remote.clock.now()
       streams.attemptIfDue(now)
+      machine.wallOffset = Date.now() - now
       const out = machine.step(now)
       if (out.overdue) await this.exit(now, out.overdue)
       const changed = this.directWork(now, out)

@@ -30,6 +30,8 @@ export const isUndecided = ({ reason, metadata }: OpenFailed__Output): boolean =
 
 /** One member, or one use of a lock, through all its sessions. Call `step` after any change. */
 export class Machine {
+  /** How far the wall clock is ahead of the member's. It only aligns heartbeats. */
+  wallOffset = 0
   private session: Session | undefined
   /** Set from the first sending of an Open until it is decided. */
   private requestId = ''
@@ -93,6 +95,7 @@ export class Machine {
     if (!session) return false
     const isOwn = ({ sessionId }: { sessionId: Buffer }): boolean => session.id.equals(sessionId)
     if (acks) {
+      session.steps = acks.heartbeatSteps
       const index = BigInt(response.header?.appliedIndex ?? 0)
       return acks.acks.some((ack) => isOwn(ack) && this.renew(now, session, +ack.sequence, index))
     }
@@ -439,7 +442,7 @@ export class Machine {
     session.sent = [...session.sent, { sequence, at: now, index: session.rolesIndex }].slice(-64)
     session.lastBeat = now
     session.beatAt = Math.min(
-      now + session.interval,
+      now + session.untilOwnStep(now + this.wallOffset),
       now < backoff.until ? backoff.until : Infinity,
     )
     this.due(now, session.beatAt)

@@ -1,5 +1,7 @@
 // The state of a Machine. Times are readings of the member's clock, so 0 is always in the past.
 
+import { createHash } from 'node:crypto'
+
 import type { Opened__Output } from '../../generated/coord/api/v1/Opened'
 import type { Roles__Output } from '../../generated/coord/api/v1/Roles'
 import type { SessionRequest } from '../../generated/coord/api/v1/SessionRequest'
@@ -50,6 +52,8 @@ export class Session {
   committed = 0
   beatAt = 0
   lastBeat = 0
+  /** The latest `Acks.heartbeat_steps`. */
+  steps = 0
   roles: Roles__Output | undefined
   /** The longest that any roles had. */
   prepareTimeout = 0
@@ -75,6 +79,19 @@ export class Session {
 
   isLive(now: number): boolean {
     return now < Math.max(this.deadline, this.openedAt + this.length)
+  }
+
+  /** The time from a heartbeat to the next. It is at most the interval, whatever the wall shows. */
+  untilOwnStep(wall: number): number {
+    const { interval, steps } = this
+    const step = steps && Math.floor(interval / steps)
+    if (step <= 0) return interval
+    const turn = createHash('sha256').update(this.id).digest().readUInt32BE() % steps
+    const period = steps * step
+    const rounding = 2 // A timer may seem this early on the wall clock.
+    const late = ((((wall - turn * step + rounding) % period) + period) % period) - rounding
+    // A node would count an earlier one as excess.
+    return Math.max(period - Math.max(late, 0), interval / 3)
   }
 
   /** It keeps a gap, because nodes delay heartbeats that are too frequent. */

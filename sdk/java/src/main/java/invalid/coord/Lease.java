@@ -6,6 +6,7 @@ import com.google.protobuf.ByteString;
 import coord.api.v1.Opened;
 import coord.api.v1.Roles;
 import java.util.ArrayDeque;
+import java.util.zip.CRC32;
 
 /** The state of a {@link Machine} that ends with a session. */
 final class Lease {
@@ -28,6 +29,10 @@ final class Lease {
   long committed;
 
   long beatAt;
+
+  /** The latest Acks.heartbeat_steps. */
+  long steps;
+
   Roles roles = Roles.getDefaultInstance();
   boolean hasRoles;
 
@@ -70,13 +75,28 @@ final class Lease {
     return now < Math.max(deadline, openedAt + length);
   }
 
-  void recordBeat(long now, long sequence) {
+  void recordBeat(long now, long wall, long sequence) {
     if (sent.size() == 64) {
       sent.removeFirst();
     }
     sent.add(new Heartbeat(sequence, now, roles.getIndex()));
     lastBeat = now;
-    beatAt = now + interval;
+    beatAt = now + untilOwnStep(wall);
+  }
+
+  /** The time from a heartbeat to the next. It is at most the interval, whatever the wall shows. */
+  private long untilOwnStep(long wall) {
+    long step = steps == 0 ? 0 : interval / steps / MS * MS;
+    if (step == 0) {
+      return interval;
+    }
+    var hash = new CRC32();
+    hash.update(id.toByteArray());
+    long period = steps * step;
+    long rounding = 2 * MS; // A timer may seem this early on the wall clock.
+    long late = Math.floorMod(wall - hash.getValue() % steps * step + rounding, period) - rounding;
+    // A node would count an earlier one as excess.
+    return Math.max(period - Math.max(late, 0), interval / 3);
   }
 
   /** Forgets this heartbeat and the earlier ones. The result is null for an unknown one. */

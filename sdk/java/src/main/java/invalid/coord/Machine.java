@@ -60,6 +60,9 @@ final class Machine {
   /** The caller may carry it over to the same member's next machine. */
   Backoff backoff = Backoff.NONE;
 
+  /** How far the wall clock is ahead of the member's. It only aligns heartbeats. */
+  long wallOffset;
+
   private final Open.Builder open; // It has a request id from its sending until it is decided.
   private final boolean isLock;
   private final long wantedMargin;
@@ -164,6 +167,9 @@ final class Machine {
   }
 
   private boolean acknowledged(long now, SessionResponse response) {
+    if (lease != null) {
+      lease.steps = Integer.toUnsignedLong(response.getAcks().getHeartbeatSteps());
+    }
     for (Ack ack : response.getAcks().getAcksList()) {
       var beat = isCurrent(ack.getSessionId()) ? lease.takeBeat(ack.getSequence()) : null;
       if (beat != null) {
@@ -499,7 +505,7 @@ final class Machine {
     if (!out.due(now, lease.beatAt)) {
       return;
     }
-    lease.recordBeat(now, ++sequence); // Rules 2 and 3.
+    lease.recordBeat(now, now + wallOffset, ++sequence); // Rules 2 and 3.
     if (now < backoff.until()) {
       lease.beatAt = min(lease.beatAt, backoff.until());
     }

@@ -153,6 +153,7 @@ final class Session {
     if (!aborted) {
       streams.attemptIfDue(now);
     }
+    machine.wallOffset = System.currentTimeMillis() * MS - now;
     Output out = machine.step(now);
     directWork(now, out);
     if (out.left && leftAt == 0) {

@@ -141,6 +141,36 @@ class MachineTest {
     play(PROMOTION + "534 tick > beat 2; 1169 tick > beat 3; 1170 tick > stop");
   }
 
+  /** The wall clock shows that time at the second heartbeat. Session "a" has the second step. */
+  @ParameterizedTest
+  @CsvSource({
+    "1, 400, 1466, 2332",
+    "2, 533, 1766, 2632",
+    "1, -466, 1466, 2332", // Before 1970.
+    "1, 800, 1289, 1932", // A third of the interval is the least.
+    "1, 865, 1866, 2732" // The timer seems early.
+  })
+  void heartbeatsMoveToTheAdvisedStep(int steps, long wall, long third, long fourth) {
+    machine.wallOffset = (wall - 1000) * MS - START;
+    play("0 tick > open 1; 0 opened a > beat 1; 80 steps " + steps + " >; 1000 tick > beat 2");
+    play((third - 1) + " tick >;" + third + " tick > beat 3");
+    play((fourth - 1) + " tick >;" + fourth + " tick > beat 4");
+  }
+
+  @Test
+  void noAdviceOrWallClockDelaysAHeartbeat() {
+    var random = new Random(1);
+    play("0 tick > open 1; 0 opened a > beat 1");
+    long now = START + SECOND;
+    for (int i = 0; i < 1000; i++) {
+      apply(now, "steps " + List.of(0L, 1L, 7L, 866L, 867L, 0xffffffffL).get(i % 6));
+      machine.wallOffset = random.nextLong();
+      long gap = machine.step(now).wake - now;
+      assertTrue(288 * MS < gap && gap <= 866_666_666, "a gap of " + gap);
+      now += gap;
+    }
+  }
+
   @Test
   void everyNodeIsTriedBeforeTheWorkMustStop() {
     for (long margin : new long[] {0, MS, 3600 * SECOND}) {
@@ -271,6 +301,7 @@ class MachineTest {
         long index = words.length > 3 ? Long.parseLong(words[3]) : 1000;
         response.getHeaderBuilder().setAppliedIndex(index);
       }
+      case "steps" -> response.getAcksBuilder().setHeartbeatSteps((int) Long.parseLong(words[1]));
       case "request" -> {
         var request = response.getReleaseRequestedBuilder().setSessionId(id);
         request.setTimeout(Time.message(3500 * MS));
