@@ -159,7 +159,7 @@ final class Session {
     if (out.left && leftAt == 0) {
       beginRelease(now);
     }
-    if (out.done || now > endAt || (out.left && (aborted || !streams.hasSent()))) {
+    if (out.done || now > endAt || (out.left && (aborted || streams.closeIfUnused()))) {
       return NEVER;
     }
     streams.send(now, out);

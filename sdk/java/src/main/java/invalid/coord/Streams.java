@@ -80,9 +80,14 @@ final class Streams {
     failures = new Failures(client);
   }
 
-  /** Whether a node may have got a request. */
-  boolean hasSent() {
-    return sent || links.stream().anyMatch(link -> link.call.hasSent());
+  /** Reports whether no node has got a request. If so, none will get one that waits to be sent. */
+  boolean closeIfUnused() {
+    if (sent || links.stream().anyMatch(link -> link.call.hasSent())) {
+      return false;
+    }
+    close(); // Until it is dropped, a stream may still begin to send.
+    attemptAt = 0; // Its request is then withdrawn on a new one.
+    return !sent;
   }
 
   /** The endpoint of a node that answers, or null. */
@@ -205,7 +210,7 @@ final class Streams {
       client.connections.retire(link.call.connection());
     }
     link.wait.cancel(CoordException.silent());
-    sent |= link.call.hasSent();
+    sent |= link.call.hasSent(); // The call sets that before it looks for the cancellation.
     links.remove(link);
   }
 
