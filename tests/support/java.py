@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support.requirements import require
-from tools.conformance.java import JVM_OPTIONS, SDK, copy_jars
+from tools.conformance.java import JVM_OPTIONS, SDK, copy_jars, maven_environment
 
 
 def java(*arguments):
@@ -17,7 +17,8 @@ def java(*arguments):
 
 
 def maven(*arguments, cwd):
-    subprocess.run(["mvn", "--batch-mode", "--quiet", *map(str, arguments)], cwd=cwd, check=True)
+    command = ["mvn", "--batch-mode", "--quiet", *map(str, arguments)]
+    subprocess.run(command, cwd=cwd, env=maven_environment(), check=True)
 
 
 def build_jars(folder):

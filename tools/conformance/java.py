@@ -2,6 +2,7 @@
 
 import fcntl
 import hashlib
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -11,6 +12,12 @@ from tools.conformance import clients
 SDK = Path(__file__).resolve().parents[2] / "sdk/java"
 JVM_OPTIONS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData")
 """They make a JVM start with less CPU, where many start at once."""
+
+
+def maven_environment() -> dict[str, str]:
+    """Gives Maven's JVM those options too."""
+    options = (*JVM_OPTIONS, os.environ.get("MAVEN_OPTS", ""))
+    return os.environ | {"MAVEN_OPTS": " ".join(options)}
 
 
 def build_java(folder: Path) -> list[str]:
@@ -52,7 +59,9 @@ def _build(jars: Path) -> None:
         )
     goals = ("test-compile", "jar:jar", "jar:test-jar", "dependency:copy-dependencies")
     options = ("--batch-mode", "--quiet", "-DexcludeGroupIds=org.junit")
-    done = subprocess.run(["mvn", *options, *goals], cwd=SDK, capture_output=True, text=True)
+    done = subprocess.run(
+        ["mvn", *options, *goals], cwd=SDK, env=maven_environment(), capture_output=True, text=True
+    )
     if done.returncode:
         raise clients.BadExecutable(f"mvn failed in {SDK}:\n{done.stdout}{done.stderr}")
     (SDK / "target/dependency").replace(jars)
