@@ -31,12 +31,12 @@ function childrenOf(parents: number[]): number[] {
 }
 
 /**
- * Stops the descendants of this process on Linux, and returns what kills them. Unlike a killed one,
- * a stopped one lets nothing that waits for it go on to its next step.
+ * Stops the descendants of this process on Linux, and returns them. Unlike a killed one, a stopped
+ * one lets nothing that waits for it go on to its next step.
  *
  * The search may delay an exit, because a process that it missed could work on for ever.
  */
-export function stopDescendants(): () => void {
+export function stopDescendants(): number[] {
   const stopped = new Set<number>()
   const endAt = performance.now() + SEARCH_MS
   // Otherwise the numbers are those of another PID namespace.
@@ -49,5 +49,9 @@ export function stopDescendants(): () => void {
     }
     searches = found.length > 0 && performance.now() < endAt
   }
-  return () => stopped.forEach((pid) => attempt(() => process.kill(pid, 'SIGKILL')))
+  return [...stopped]
+}
+
+export function killAll(pids: number[]): void {
+  for (const pid of pids) attempt(() => process.kill(pid, 'SIGKILL'))
 }

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
 
-import { stopDescendants } from './children'
+import { killAll, stopDescendants } from './children'
 import { Clock } from './clock'
 import { CoordError, messageOf } from './errors'
 import { endProcess } from './exit'
@@ -88,8 +88,7 @@ export class Thread {
     if (this.working > 0) {
       // Nothing renews the leases now, or would end the work in time.
       console.error(`coord: exiting, because ${message}`, error)
-      const killDescendants = stopDescendants()
-      killDescendants()
+      killAll(stopDescendants())
       this.exit()
     }
     this.failure = { code: 'UNAVAILABLE', message }

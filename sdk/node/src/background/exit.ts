@@ -3,7 +3,7 @@
 import { write } from 'node:fs'
 import { createRequire } from 'node:module'
 
-import { stopDescendants } from '../children'
+import { killAll, stopDescendants } from '../children'
 import { EXIT_STATUS, Gate } from '../exit'
 import { within } from '../signals'
 
@@ -28,7 +28,7 @@ export async function exit(plan: Exit): Promise<void> {
   const gate = new Int32Array(new SharedArrayBuffer(4))
   plan.announce(gate)
   const reported = plan.report()
-  const killDescendants = stopDescendants()
+  const descendants = stopDescendants()
   await within(Math.max(0, until(0.25)), reported)
   Atomics.wait(gate, 0, Gate.Asked, Math.max(0, until(0.25)))
   const blocked = Atomics.load(gate, 0) === Gate.Asked
@@ -38,9 +38,9 @@ export async function exit(plan: Exit): Promise<void> {
       Math.max(0, until(0.5)),
       new Promise((done) => write(2, `${plan.text} note="${note}"\n`, done)),
     )
-    interrupt()
+    interrupt(descendants)
   }
-  killDescendants()
+  killAll(descendants)
   Atomics.store(gate, 0, Gate.Open)
   Atomics.notify(gate, 0)
   Atomics.wait(gate, 0, Gate.Open, Math.max(0, until(1)))
@@ -50,13 +50,18 @@ export async function exit(plan: Exit): Promise<void> {
 /**
  * Has the main thread exit in the middle of its JavaScript. That gives the usual status, and works in
  * the first process of a container, which cannot kill itself. It opens no port.
+ *
+ * That exit can end this thread before it has killed the descendants, so the main thread does too.
  */
-function interrupt(): void {
+function interrupt(descendants: number[]): void {
+  const kills = descendants.map((pid) => `try { process.kill(${pid}, 'SIGKILL') } catch {}\n`)
   try {
     const inspector = createRequire(__filename)('node:inspector') as typeof import('node:inspector')
     const session = new inspector.Session()
     session.connectToMainThread()
-    session.post('Runtime.evaluate', { expression: `process.exit(${EXIT_STATUS})` })
+    session.post('Runtime.evaluate', {
+      expression: `${kills.join('')}process.exit(${EXIT_STATUS})`,
+    })
     session.disconnect()
   } catch {
     // Node.js was built without the inspector, or denies its use.
