@@ -24,6 +24,7 @@ from tests.support.java import build_example, build_jars, installed, java, maven
 from tests.support.requirements import ROOT
 from tests.support.router import RouterProcess, calling, join, until_answers, until_more
 from tools.conformance.java import SDK
+from tools.conformance.nodes import administer
 from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
 
@@ -235,6 +236,28 @@ async def test_work_may_exit_and_sigterm_releases_a_lock(tmp_path, stack, events
     holder.terminate()
     options = {"endpoints": cluster.endpoints, "create": True, "timeout_ms": 25_000}
     await stack.enter_async_context(coord.lock("payments", **options))
+
+
+@pytest.mark.extended
+async def test_a_client_that_is_not_closed_lets_the_jvm_exit(tmp_path, stack, events):
+    cluster = await one_node(stack, tmp_path, LONG_LEASE)
+    process = await events(cluster, "lock", "unclosed")
+    assert await asyncio.wait_for(process.wait(), 90) == 0
+
+
+@pytest.mark.extended
+async def test_a_member_outlives_its_group_and_leaves_without_an_error(tmp_path, stack, events):
+    cluster = await one_node(stack, tmp_path, LONG_LEASE)
+    await administer(cluster, "CreateGroup", name="payments")
+    process = await events(cluster, "member")
+    term = await until_printed(process, "working under")
+    await administer(cluster, "DeleteGroup", name="payments")
+    await until_printed(process, "the session has ended")
+    await administer(cluster, "CreateGroup", name="payments")
+    assert await until_printed(process, "working under") > term
+    process.terminate()
+    assert not re.search(rb"WARN|ERROR|Exception", await process.stdout.read())
+    assert await process.wait() == TERMINATED
 
 
 @pytest.mark.extended

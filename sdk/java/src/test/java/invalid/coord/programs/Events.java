@@ -28,6 +28,11 @@ public final class Events {
     String group = System.getenv().getOrDefault("HEX_NAME", "");
     group = group.isEmpty() ? args[0] : decode(group);
     String event = args[2];
+    if (event.equals("unclosed")) {
+      Client client = Client.builder().fromEnvironment().build();
+      client.withLock(Lock.named(group).create(), grant -> {});
+      return;
+    }
     try (Client client = Client.builder().fromEnvironment().build()) {
       switch (args[1]) {
         case "watch" -> client.watchPrimary(group, System.out::println);
