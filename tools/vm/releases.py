@@ -31,6 +31,25 @@ def prepare_previous_release(directory: Path, cache: Path) -> None:
     _build(directory, cache)
 
 
+def add_service_wheels(release: Path) -> None:
+    """Adds the requirements of the guide's Python service, with the manual's commands."""
+    write = manual.section("how-to/python-service.md", "## Write the service").block()
+    collect = manual.section("how-to/deploy.md", "## Hosts without").block("--requirement")
+    _run_pip_commands(write + collect, release)
+
+
+def _run_pip_commands(script: str, directory: Path) -> None:
+    host.run(
+        *("bash", "-ec", script),
+        cwd=directory,
+        variables={
+            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+            # The guests have Debian's Python, whichever version runs this test.
+            "PIP_PYTHON": SYSTEM_PYTHON,
+        },
+    )
+
+
 def _build(source: Path, cache: Path) -> None:
     """Makes wheels with the manual's command, and installs them in `venv/`.
 
@@ -42,15 +61,7 @@ def _build(source: Path, cache: Path) -> None:
     guide = manual.section("how-to/install-manually.md", "## Install without")
     command = guide.block("pip wheel").strip().removesuffix(".") + f"'.[{EXTRAS}]'"
     wheels = source / "wheels"
-    host.run(
-        *("bash", "-ec", f"{command} --no-deps" if cached.exists() else command),
-        cwd=source,
-        variables={
-            "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
-            # The guests have Debian's Python, whichever version runs this test.
-            "PIP_PYTHON": SYSTEM_PYTHON,
-        },
-    )
+    _run_pip_commands(f"{command} --no-deps" if cached.exists() else command, source)
     [package] = wheels.glob("coord-*")
     # A node checks the source of PySyncObj when it starts.
     dependencies = set(wheels.iterdir()) - {package, *wheels.glob("pysyncobj-*")}

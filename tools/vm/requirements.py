@@ -14,6 +14,7 @@ PACKAGES = {
     "mke2fs": "e2fsprogs",
     "ip": "iproute2",
     "unshare": "util-linux",
+    "curl": "curl",
     "git": "git",
     "openssl": "openssl",
     "ssh": "openssh-client",

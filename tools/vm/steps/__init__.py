@@ -13,6 +13,7 @@ from tools.vm.steps import (
     node_unit,
     operation,
     pause,
+    python_service,
     restore,
     rotation,
     service,
@@ -59,6 +60,14 @@ OPERATION: dict[str, Step] = {
     "power-cuts": disasters.cut_power,
     "lost-majority": disasters.lose_majority,
 }
+PYTHON_SERVICE: dict[str, Step] = {
+    "previous-release": python_service.install_previous,
+    "loaded-upgrade": python_service.upgrade,
+    "flask": python_service.add_service,
+    "flask-switchover": python_service.switch_over,
+    "flask-power-cut": python_service.cut_power,
+    "remove-host": python_service.remove_host,
+}
 ADOPTION: dict[str, Step] = {
     "adopt-postgres": adoption.adopt_postgres,
     "adopt-mariadb": adoption.adopt_mariadb,
@@ -70,15 +79,19 @@ SERIES: tuple[dict[str, Step], ...] = (
     LIFE_CYCLE,
     MANUAL,
     OPERATION,
+    PYTHON_SERVICE,
     *({name: step} for name, step in ADOPTION.items()),
 )
 """Each starts on new guests. All of its steps but the last leave three working nodes."""
 STEPS = {name: step for series in SERIES for name, step in series.items()}
 VMS_ONLY = ("pause", "watchdog")
 """They need a kernel of their own."""
-CONTAINERS_ONLY = (*OPERATION, *ADOPTION)
+CONTAINERS_ONLY = (*OPERATION, *PYTHON_SERVICE, *ADOPTION)
 """They need more CPU time than emulated guests have."""
-PREREQUISITES = ("deploy", "jump-host", "install", "service", "services", "update-program")
+PREREQUISITES = (
+    *("deploy", "jump-host", "install", "service", "services", "update-program"),
+    *("previous-release", "loaded-upgrade", "flask"),
+)
 """The other steps of their series need them."""
 
 
