@@ -65,3 +65,7 @@ def test_members_that_renew_as_often_as_databases_are_safe_and_stay_primary(monk
 def test_an_old_node_reports_its_own_level_while_wall_clocks_jump():
     result = Campaign(vouching=True).run("770004")
     assert result.violations + result.liveness_failures == []
+
+
+def test_a_new_session_may_expire_before_the_longer_lease_of_a_closed_one():
+    assert Campaign(vouching=True).run("5012").violations == []

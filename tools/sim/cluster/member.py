@@ -265,7 +265,9 @@ class SimMember:
         return self.clock.true_us_at_member_ms(self.tracker.authority.until_ms)
 
     def heartbeat_lease_end_us(self) -> int:
-        """As `lease_end_us`, without promises."""
+        """As `lease_end_us`, for the present session and without promises."""
+        if self.tracker._deadline is None and not self.tracker.authority.terms:
+            return 0  # `authority` still has the end of an earlier session's lease.
         if not self.tracker.failsafe.extended_ms:
             return self.lease_end_us()
         return self.clock.true_us_at_member_ms(self.tracker._deadline or 0)
