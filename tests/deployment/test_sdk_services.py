@@ -1,8 +1,9 @@
-"""Programs in Python and Go that hold their role themselves, on deployed hosts."""
+"""Programs in Python, Go and Java that hold their role themselves, on deployed hosts."""
 
 import json
 import os
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import pytest
 from coord.daemon.local import _reserve_ports
 from tests.support import go
 from tests.support.directories import BIN, coordctl, edit, tolerate_delays
+from tests.support.java import build_example, build_jars
 from tests.support.requirements import ROOT, require, unavailable
 from tests.support.ssh_hosts import Hosts, separate
 from tools.polling import wait_for
@@ -124,6 +126,22 @@ def test_a_go_program_passes_a_drill_and_an_update_to_200_mb(site):
     program = site.add_go()
     site.run("deploy")
     site.drill_and_update(lambda: os.truncate(program, 200 << 20))
+
+
+def test_the_java_example_passes_a_drill_an_update_and_a_renewal(site, tmp_path):
+    jar = build_example(build_jars(tmp_path / "jars"), tmp_path / "example")
+    site.folder.mkdir(parents=True)
+    shutil.copy(jar, site.folder)
+    site.run(f"service add billing --sdk {site.HOSTS} -- java -jar /etc/coord-billing/billing.jar")
+    separate(site.directory, site.port)
+    site.run("deploy")
+    site.drill_and_update(lambda: (site.folder / "version").write_text("2"))
+    _, primary = before = site.members()
+    wait_for(lambda: "working under term" in site.log(primary), "the work")
+
+    site.run("certs renew --all")
+    site.run("deploy")
+    assert list(site.members().items()) == list(before.items())
 
 
 def test_a_python_program_is_updated_in_failsafe_mode(site):
