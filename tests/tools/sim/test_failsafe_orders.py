@@ -87,6 +87,12 @@ class Run:
         self.new.crash()
         self.new.start()
 
+    def restart_late(self):
+        """Otherwise the timing of their attempts decides whether `old` or `new` gets the id."""
+        self.new.crash()
+        self.until(lambda: self.old.tracker.session)
+        self.new.start()
+
     def leave_and_return(self):
         self.new.leave()
         self.wait(0.2)
@@ -162,7 +168,7 @@ def test_the_replacement_waits_while_its_predecessor_promises(same_host):
 @pytest.mark.parametrize(
     ("order", "gap_s", "hangs"),
     [
-        ("replace lose_primary resume restart", 3, False),
+        ("replace lose_primary resume restart_late", 3, False),
         ("lose_primary replace restart resume", 0.3, True),
     ],
 )
