@@ -93,14 +93,18 @@ class Wakeup(asyncio.Event):
         self._tick_ms, self._tick = tick_ms, tick
         self._timer: asyncio.TimerHandle | None = None
         """Set while `sleep` is waiting."""
+        self._failure: Exception | None = None
+        """What a tick has raised. The event loop would only log that."""
 
     async def sleep(self, due_ms: int) -> None:
-        """Returns when the event is set, or after `due_ms`."""
+        """Returns when the event is set, or after `due_ms`. Raises what a tick raises."""
         self._arm(due_ms)
         await self.wait()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+        if self._failure is not None:
+            raise self._failure
 
     @property
     def is_sleeping(self) -> bool:
@@ -121,9 +125,13 @@ class Wakeup(asyncio.Event):
             self._timer = loop.call_later(tick_ms / 1000, self._on_tick, due_s)
 
     def _on_tick(self, due_s: float) -> None:
-        self._tick()
-        if not self.is_set():
-            self._arm(ceil((due_s - asyncio.get_running_loop().time()) * 1000))
+        try:
+            self._tick()
+            if not self.is_set():
+                self._arm(ceil((due_s - asyncio.get_running_loop().time()) * 1000))
+        except Exception as error:
+            self._failure = error
+            self.set()
 
 
 class Links(Protocol):

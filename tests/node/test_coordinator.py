@@ -560,3 +560,9 @@ async def test_a_wall_clock_that_differs_is_logged_once_with_the_name_of_its_nod
     for peer in ("n2", "n3", "n2"):
         await node.deliver(peer, node_report={"wall_ms": 10**9, "clock_periods": [{}]})
     assert [one.peer for one in caplog.records if "wall clock" in one.message] == ["n2", "n3"]
+
+
+async def test_an_exception_in_a_tick_ends_the_sleep():
+    wake = Wakeup(lambda: 1, Mock(side_effect=OSError("the disk is gone")))
+    with pytest.raises(OSError, match="the disk is gone"):
+        await asyncio.wait_for(wake.sleep(60_000), 10)
