@@ -28,7 +28,7 @@ def test_locks_change_hands_under_faults():
 def test_a_temporary_group_keeps_its_minimum_hold(monkeypatch, broken):
     if broken:
         monkeypatch.setattr("coord.core.locks.keeps_min_hold", lambda *_: False)
-    options = Options(duration_s=10, faults=("kill_member", "kill_leader"))
+    options = Options(duration_s=30, faults=("kill_member", "kill_leader"))
     plan = replace(options.groups[0], members=2, locks=2, temporary=True, min_hold_ms=900)
     result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
     assert (result.failed, "minimum hold" in str(result.violations)) == (broken, broken)
