@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Self
 
 from coord.agent.failsafe import FailsafeState
@@ -114,12 +114,16 @@ class HandoffWriter:
         self.save()
 
     def save(self) -> None:
-        program, state = self._supervisor.handoff(), None
-        if self._session is not None and program is not None:
+        session, program, state = self._session, self._supervisor.handoff(), None
+        if session is not None and program is not None:
+            if program.working is None:
+                # The supervisor has yet to learn of any term, so the guardian has no lease for it.
+                # Nothing has worked under it, and the next agent accepts it from the nodes.
+                session = replace(session, terms=(), unconfirmed=())
             replication = self._replication()
             state = AgentHandoff(
                 agent=os.getpid(),
-                session=self._session,
+                session=session,
                 program=program,
                 settings=self._pending.to_json(),
                 failsafe=self._failsafe.to_json() if self._failsafe.enabled else None,

@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.agent.member.session import GroupSession
 from coord.core.planning.requests import switchover
 from tools.sim.cluster.agent import SETUPS
 from tools.sim.env.clock import MS
@@ -59,6 +60,26 @@ def test_an_agent_killed_while_starting_the_program_does_not_cause_a_second_copy
     member.kill_agent()
     wait(sim, 5000)
     assert primary(sim) is member
+
+
+def test_a_reload_between_a_grant_and_its_callback_costs_no_lease(sim, monkeypatch):
+    old, leader = primary(sim), sim.ready_leader
+    new = next(m for m in sim.members if m is not old)
+    session, granted = new.tracker.session, []
+
+    def reload_first(_, grant):
+        monkeypatch.undo()
+        granted.append(grant.term)
+        sim.world.after(0, new.reload)
+
+    monkeypatch.setattr(GroupSession, "_on_promote", reload_first)
+    new.reload()  # The running agent has the original callback.
+    wait(sim, 1000)
+    view = leader.replica.leader.view(leader.replica.state)
+    leader.submit(switchover(view, "a", 0, new.name, request_id=sim.request_id("switch")))
+    wait(sim, 5000)
+    assert (new.tracker.session, list(new.primary_terms().values())) == (session, granted)
+    assert granted
 
 
 def test_a_demotion_right_after_the_promotion_cancels_the_start(sim):
