@@ -16,7 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from coord.errors import Unavailable
-from tools.conformance.clients import BadExecutable, prepare
+from tools.conformance.clients import prepare
+from tools.conformance.errors import BadExecutable
 from tools.conformance.nodes import running_nodes
 from tools.conformance.report import as_text, summarize
 from tools.conformance.runner import Runner

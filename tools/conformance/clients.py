@@ -7,15 +7,14 @@ import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from tools.conformance.errors import BadExecutable
+from tools.conformance.java import build_java
+
 ROOT = Path(__file__).resolve().parents[2]
 FEATURES = ("exit-by-deadline", "locks", "node-list")
 """What an executable can name in its line `supports`."""
 NPM_OPTIONS = ("--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts")
 NPM_OUTPUT = shutil.ignore_patterns("node_modules", "dist", "generated", "*.tgz")
-
-
-class BadExecutable(Exception):
-    """It cannot run, or does not follow the contract."""
 
 
 @dataclass(eq=False)
@@ -38,8 +37,6 @@ def prepare(argument: str, folder: Path) -> Client:
         case "node":
             command = ["node", str(install_node(folder) / "conformance.mjs")]
         case "java":
-            from tools.conformance.java import build_java  # It imports this module.
-
             command = build_java(folder)
         case "go":
             command = [build_go(ROOT / "sdk/go", folder)]

@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tools.conformance import clients
+from tools.conformance.errors import BadExecutable
 
 SDK = Path(__file__).resolve().parents[2] / "sdk/java"
 JVM_OPTIONS = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData")
@@ -54,7 +54,7 @@ def _digest_of_sources() -> str:
 
 def _build(jars: Path) -> None:
     if not shutil.which("mvn"):
-        raise clients.BadExecutable(
+        raise BadExecutable(
             "the Java SDK needs a JDK and Maven: apt-get install default-jdk-headless maven"
         )
     goals = ("test-compile", "jar:jar", "jar:test-jar", "dependency:copy-dependencies")
@@ -63,7 +63,7 @@ def _build(jars: Path) -> None:
         ["mvn", *options, *goals], cwd=SDK, env=maven_environment(), capture_output=True, text=True
     )
     if done.returncode:
-        raise clients.BadExecutable(f"mvn failed in {SDK}:\n{done.stdout}{done.stderr}")
+        raise BadExecutable(f"mvn failed in {SDK}:\n{done.stdout}{done.stderr}")
     (SDK / "target/dependency").replace(jars)
     for jar in SDK.glob("target/coord-*.jar"):
         jar.replace(jars / jar.name)

@@ -7,7 +7,8 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 
-from tools.conformance.clients import BadExecutable, Client
+from tools.conformance.clients import Client
+from tools.conformance.errors import BadExecutable
 from tools.conformance.judge import Outcome, judge
 from tools.conformance.nodes import Nodes, administer
 from tools.conformance.scenarios import SCENARIOS, Scenario, join_at

@@ -9,8 +9,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from coord.daemon.local import LocalCluster
-from tools.conformance.clients import BadExecutable, Client
+from tools.conformance.clients import Client
 from tools.conformance.credentials import Credentials
+from tools.conformance.errors import BadExecutable
 from tools.conformance.judge import Outcome
 from tools.conformance.member import Member
 from tools.conformance.nodes import Nodes, administer
