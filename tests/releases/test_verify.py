@@ -9,7 +9,9 @@ import pytest
 
 import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.core.levels import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place, spawn
+from tests.support.directories import edit
 from tests.support.releases.installations import run_from
 from tests.support.releases.recordings import RELEASES
 
@@ -18,7 +20,7 @@ pytestmark = pytest.mark.slow
 
 @asynccontextmanager
 async def busy_cluster(folder, *places):
-    """Heartbeats and reads add entries so often that hardly any two reports have the same index."""
+    """Heartbeats add entries so often that hardly any two reports have the same index."""
     cluster = LocalCluster(folder / "cluster", nodes=len(places))
     for node, place in zip(cluster.nodes.values(), places, strict=True):
         node.place = place
@@ -81,9 +83,12 @@ async def test_every_coordctl_compares_all_releases(tmp_path):
 
 @pytest.mark.parametrize("release", RELEASES[2:], ids=lambda one: one.commit)  # From 0.2.0 on.
 async def test_releases_that_each_agree_only_with_themselves_are_found(tmp_path, release):
+    """Nodes of one feature level are compared by their states, and others by their histories."""
     previous = release.unpack(tmp_path / "previous")
-    machine = previous / "coord/core/fsm/machine.py"
-    machine.write_text(machine.read_text().replace("repr(summary)", "repr([summary])"))
+    if release.level == FEATURE_LEVEL:
+        edit(previous / "coord/wire/states.py", "sha256(encode_state(state))", "sha256(b'other')")
+    else:
+        edit(previous / "coord/core/fsm/machine.py", "repr(summary)", "repr([summary])")
     async with busy_cluster(tmp_path, *[run_from(previous)] * 2, Place(), Place()) as cluster:
         code, output = await verify(cluster, Place(), "n3")
-    assert (code, "differ in their state" in output) == (1, True), output
+    assert (code, "differ" in output) == (1, True), output
