@@ -10,6 +10,9 @@ from coord.interfaces import MemberMs
 
 URGENT_MS = 50
 """Minimum gap before an expedited heartbeat. Limits members whose health flaps."""
+AFTER_HEDGE_MS = 100
+"""The nodes' longest batch of heartbeats. Of those in one batch, only the last is acknowledged, and
+only by its node. So a regular heartbeat to a slow node must not follow a hedge within this time."""
 
 
 class WorkFacts(NamedTuple):
@@ -81,6 +84,8 @@ class HeartbeatSchedule:
             self._taken_at = now
         self._pace.sent(now)
         if hedge and not self._pace.overloaded:
+            if self._is_regular:
+                self._due_at = max(self._due_at, now + min(AFTER_HEDGE_MS, interval_ms // 3))
             return None
         if self._wall_offset_ms is not None:
             wall_ms = int(now) + self._wall_offset_ms

@@ -181,6 +181,14 @@ def test_a_hedge_is_a_further_heartbeat_that_leaves_the_schedule_alone() -> None
     assert tracker.lease().ends_ms == 1500 + 2970
 
 
+def test_no_regular_heartbeat_follows_a_hedge_within_one_batch_of_the_nodes() -> None:
+    """Only the slow node, which gets the regular one, could acknowledge either."""
+    tracker = standby(0)
+    tracker.tick(1000)
+    tracker.hedge(1970)
+    assert tracker.wake_at() == 2070
+
+
 def test_an_accepted_term_is_confirmed_at_once_and_until_acknowledged() -> None:
     tracker = standby(0)
     first = only(SendHeartbeat, tracker.roles(10, S1, 10, {0: 7}))[0]
