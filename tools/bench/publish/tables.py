@@ -249,14 +249,19 @@ def format_beside_etcd(records: Records) -> str:
     lease = failovers.get("coord", {}).get("lease", MISSING)
     times_ms = (failovers.get(name, {}).get("failover_leader_ms") for name in systems)
     writes_ms = (get(records, "writes-tls", name, "write_p50_ms") for name in systems)
+    *_, newest = ({}, *get(records, "cost", "30").values())
     return format_rows(
         [
-            ["Median time", *systems],
+            ["Median", *systems],
             [
                 f"Failover if the primary and the Raft leader crash, lease {lease}",
                 *(show(one, "s", 0.001) for one in times_ms),
             ],
             ["A write to the cluster", *(show(one, "ms") for one in writes_ms)],
+            [
+                "The nodes' CPU time with 30 members, in % of a core",
+                *(show(newest.get(f"{name}_percent")) for name in systems),
+            ],
         ]
     )
 
