@@ -249,7 +249,7 @@ def format_beside_etcd(records: Records) -> str:
     lease = failovers.get("coord", {}).get("lease", MISSING)
     times_ms = (failovers.get(name, {}).get("failover_leader_ms") for name in systems)
     writes_ms = (get(records, "writes-tls", name, "write_p50_ms") for name in systems)
-    *_, newest = ({}, *get(records, "cost", "30").values())
+    newest: Result = next(reversed(get(records, "cost", "30").values()), {})
     return format_rows(
         [
             ["Median", *systems],
