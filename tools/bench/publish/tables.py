@@ -38,13 +38,14 @@ def combine(records: Records, benchmark: str) -> dict[str, Any]:
 
 
 def list_machines(records: Records) -> list[list[str]]:
-    """Return a row for each machine. All but the first name the parts that ran there."""
+    """Return a row for each machine. All but the most used name the parts that ran there."""
     parts: dict[str, list[str]] = {}
     for name, record in records.items():
         parts.setdefault(record["machine"], []).append(f"`{name}`")
+    by_use = sorted(parts.items(), key=lambda one: -len(one[1]))
     return [
         [f"machine for {', '.join(names)}" if index else "machine", machine]
-        for index, (machine, names) in enumerate(parts.items())
+        for index, (machine, names) in enumerate(by_use)
     ]
 
 
