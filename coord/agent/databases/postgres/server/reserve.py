@@ -25,6 +25,9 @@ log = logging.getLogger("coord.agent")
 
 INTERVAL_S: Final = 0.5
 EXIT_S: Final = 0.1
+TOLERATED_SAMPLES: Final = 2
+"""Outside a promotion, the server may be full this often in a row before a session is ended. Any
+login takes a reserved connection for a moment, even one that is then refused."""
 PROMOTION_MS: Final = 30_000
 """How long a promotion counts: until its monitor and the standbys' agents connect."""
 END_SESSIONS: Final = f"""
@@ -60,18 +63,21 @@ class ConnectionReserve:
         self._promotion_until_ms = self._now() + scaled(PROMOTION_MS)
 
     async def _run(self) -> NoReturn:
-        samples = 0
+        samples = refusals = 0
         while True:
+            is_promoting = self._now() < self._promotion_until_ms
+            tolerated = 0 if is_promoting else TOLERATED_SAMPLES
             try:
                 samples = samples + 1 if (await self._server.query(SATURATED))[0][0] else 0
-                is_promoting = self._now() < self._promotion_until_ms
-                if samples > (0 if is_promoting else 2):
+                refusals = 0
+                if samples > tolerated:
                     samples = 0
                     if ended := await self._server.query(END_SESSIONS, is_promoting):
                         log.warning("no connection is free; ended %d session(s)", len(ended))
             except CoordError as error:
                 log.debug("cannot keep a connection for the agents: %s", error)
-                if sqlstate(error) == TOO_MANY_CONNECTIONS and self._end_own_session():
+                refusals = refusals + 1 if sqlstate(error) == TOO_MANY_CONNECTIONS else 0
+                if refusals > tolerated and self._end_own_session():
                     await asyncio.sleep(EXIT_S)
                     continue
             await asyncio.sleep(scaled(INTERVAL_S))
