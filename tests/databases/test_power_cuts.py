@@ -45,6 +45,12 @@ def commits_in_one_relay_log(primary, other, holder):
         yield
 
 
+def waits_for_db_a(host):
+    """A cut can also leave a relay log unreadable."""
+    reasons = ("db-a may have newer commits", "it replaces its relay log when a primary runs")
+    return any(reason in host.log() for reason in reasons)
+
+
 def recovers(cluster, rows):
     primary = cluster.primary()
     assert primary.count() == rows
@@ -101,10 +107,38 @@ def test_cuts_of_all_hosts_and_then_of_the_primary_lose_nothing(make_cluster):
         cut_power(a, b, c)
     b.start()
     c.start()
-    wait_for(lambda: all("db-a may have newer commits" in host.log() for host in (b, c)))
+    wait_for(lambda: waits_for_db_a(b) and waits_for_db_a(c))
     assert (b.count(), c.count()) == (0, 0)
     a.start()
     hosts = recovers(cluster, ROWS)
     with commits_in_one_relay_log(*hosts):
         cut_power(hosts[0])
     recovers(cluster, 2 * ROWS)
+
+
+DAMAGE = {
+    "empty": lambda content: b"",
+    "zeros": lambda content: bytes(len(content)),
+    "first event": lambda content: content[:4].ljust(len(content), b"\0"),
+    "end": lambda content: content[:-100].ljust(len(content), b"\0"),
+}
+
+
+@pytest.mark.parametrize("damage", DAMAGE)
+def test_a_relay_log_that_a_cut_has_damaged_is_replaced(make_cluster, damage):
+    cluster = start(make_cluster, sync_relay_log=False)
+    a, b, c = cluster.hosts
+    with commits_in_one_relay_log(a, b, c):
+        logs = list(c.path(c.data).glob("coord-relay.[0-9]*"))
+        assert logs
+        for path in logs:
+            path.write_bytes(DAMAGE[damage](path.read_bytes()))
+        os.sync()
+        cut_power(a, b, c)
+    b.start()
+    c.start()
+    wait_for(lambda: waits_for_db_a(b) and waits_for_db_a(c))
+    assert not any(map(Host.writable, (b, c)))
+    a.start()
+    recovers(cluster, ROWS)
+    assert c.log().count("copying the data") == 1

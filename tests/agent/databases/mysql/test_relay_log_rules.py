@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from coord.agent.databases.lineage import continuity
 from coord.agent.databases.mysql.config.configuration import Configuration
 from coord.agent.databases.mysql.mariadb import MariadbControl
 from coord.agent.databases.mysql.replication import unsynced
@@ -62,6 +63,20 @@ def test_a_start_repairs_the_files_that_a_power_cut_has_outdated(tmp_path):
     source.write_text("")
     replica_files.repair(mysql(tmp_path), {"relay-log": "relay"})
     assert {file.name for file in tmp_path.iterdir()} == {"relay.index", Flag.BEHIND, Flag.UNSYNCED}
+
+
+@pytest.mark.parametrize("rebooted", [True, False])
+def test_only_a_standby_that_becomes_unproven_gives_up_an_unreadable_log(tmp_path, rebooted):
+    index, names = tmp_path / "relay.index", ["./relay.7", "./relay.8", "./relay.9"]
+    index.write_text("\n".join(names))
+    for name, content in zip(names, (b"\xfebin", b"", b"\xfebin"), strict=True):
+        (tmp_path / name).write_bytes(content)
+    if not rebooted:
+        continuity.mark(tmp_path)
+    replica_files.repair(mysql(tmp_path), {"relay-log": "relay"})
+    assert index.read_text().split() == (names[:1] if rebooted else names)
+    assert (tmp_path / Flag.UNSYNCED).exists() == rebooted
+    assert all((tmp_path / name).exists() for name in names)
 
 
 def test_a_transaction_that_was_applied_out_of_order_is_not_repeated(tmp_path):

@@ -44,6 +44,7 @@ RETRY_MS: Final = 5000
 UNANSWERED_MS: Final = 1500
 """In failsafe mode, the last known primary is queried when no node has answered for this long."""
 REINIT: Final = "fix the cause, or replace this copy: coord-agent reinit"
+NEW_RELAY_LOG: Final = "it replaces its relay log when a primary runs"
 
 
 class StandbyMonitor:
@@ -550,5 +551,6 @@ class StandbyMonitor:
 
 def _stop_reason(replica: ReplicaStatus) -> str:
     if replica.failure:
-        return f"replication failed: {replica.failure}; {REINIT}"
+        remedy = NEW_RELAY_LOG if replica.relay_log_damaged else REINIT
+        return f"replication failed: {replica.failure}; {remedy}"
     return "replication was stopped by hand; resume it with START REPLICA"

@@ -4,10 +4,13 @@ The server syncs neither master.info, which names its source, nor relay-log.info
 position. If it cannot use one of them, it ignores its relay log and refuses CHANGE MASTER.
 """
 
+from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from coord.agent.databases.mysql.config.layout import log_index
+from coord.agent.databases.lineage import continuity
+from coord.agent.databases.mysql.config.layout import MAGIC, log_index
 from coord.agent.databases.mysql.config.options import Options, is_on
 from coord.agent.databases.mysql.config.settings import ServerSettings
 from coord.agent.databases.mysql.server.relay_logs import FIRST_EVENT
@@ -31,6 +34,13 @@ def sync(data: Path, options: Options) -> None:
         sync_path(path.parent)
 
 
+def _lacks_header(path: Path) -> bool:
+    """Whether the server cannot open this relay log, and would then refuse CHANGE MASTER."""
+    with suppress(FileNotFoundError), path.open("rb") as file:
+        return file.read(len(MAGIC)) != MAGIC
+    return False
+
+
 def repair(settings: ServerSettings, options: Options) -> None:
     """Resets the position before each start, and the agent finds the right one by GTID. The stored
     one may be in a deleted file or, with parallel appliers, after an unapplied transaction."""
@@ -40,11 +50,17 @@ def repair(settings: ServerSettings, options: Options) -> None:
         files.write(data / Flag.UNSYNCED, "", settings)  # The relay log is lost with its source.
         files.remove(position)
         files.remove(source)
+    index = log_index(data, options, "relay-log")
+    listed = index.read_text().splitlines() if index.exists() else []
+    names = list(takewhile(lambda name: not _lacks_header(data / name), listed))
+    # What follows a gap must not be applied. The flag has an effect only after a reboot.
+    if names != listed and not continuity.unchanged(data):
+        files.write(data / Flag.UNSYNCED, "", settings)
+        files.remove(position)
+        files.write(index, "".join(f"{name}\n" for name in names), settings)
     if not position.exists():
         return
     lines = position.read_text(errors="surrogateescape").splitlines()
-    index = log_index(data, options, "relay-log")
-    names = index.read_text().splitlines() if index.exists() else []
     if len(lines) < POSITION_LINES:
         files.remove(position)  # The server then begins with the first file.
     elif names and (data / Flag.BEHIND).exists():  # An adopted replica keeps its position.

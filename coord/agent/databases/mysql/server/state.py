@@ -6,8 +6,9 @@ from typing import Any, Final
 
 from coord.agent.databases.replication.history import History
 
-RELAY_LOG_ERRORS: Final = (1594, 1872, 13121, 13124)
-"""The relay log cannot be read. The tables are intact."""
+RELAY_LOG_ERRORS: Final = (1594, 1872, 13117, 13121, 13124)
+"""The relay log cannot be read. The tables are intact. MySQL reports a file that it cannot open
+as 13117, which is any fatal error of the applier's own."""
 ACCESS_DENIED: Final = 1045
 SOURCE_ERRORS: Final = (1236, 13114)
 """The source cannot send its binary log. The cause is only in the text; most are temporary."""
