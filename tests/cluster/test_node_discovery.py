@@ -57,10 +57,8 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
     async with AsyncExitStack() as stack:
         await stack.enter_async_context(cluster)
         agent = await start_agent()
-        members = [
-            coord.Member("own", "a", endpoints=first),
-            coord.SharedConnection(endpoints=first).member("shared", "a"),
-        ]
+        shared = coord.SharedConnection(endpoints=first)
+        members = [coord.Member("own", "a", endpoints=first), shared.member("shared", "a")]
         for member in members:
             await stack.enter_async_context(member)
         client = await stack.enter_async_context(coord.Client(first, timeout_ms=20_000))
@@ -78,6 +76,10 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
             await cluster.add(name)
         await cluster.until_voting("n2", "n3", "n4", "n5", "n6")
         await eventually(lambda: agent_knows("n2", "n3", "n4", "n5", "n6"))
+        # A session learns of new nodes with its next heartbeat.
+        directories = members[0]._discover, shared._options["discover"]
+        new = {cluster.addresses[name][1] for name in ("n4", "n5", "n6")}
+        await eventually(lambda: all(new.issubset(one.reachable) for one in directories))
         await cluster.make_leader("n4")
         for name in ("n2", "n3"):
             await cluster.coordctl("node", "remove", name)
