@@ -83,7 +83,8 @@ def test_the_role_is_introduced_and_its_password_changed_in_a_running_group(clus
     replication_role(cluster, "new\nold")
     a.reload()
     wait_for(lambda: a.connect(user="copy", password="new").close() is None)
-    sender = a.value("SELECT pid FROM pg_stat_replication")
+    # The agent ends the sessions that logged in with the old password.
+    sender = wait_for(lambda: a.value("SELECT pid FROM pg_stat_replication"))
     a.sql(f"SELECT pg_terminate_backend({sender})")
     wait_for(lambda: a.value("SELECT pid FROM pg_stat_replication") not in (None, sender))
     assert [host.value("SELECT pg_postmaster_start_time()") for host in (a, b)] == started
