@@ -88,6 +88,7 @@ RELEASES = (
     Release("4e43bc5", level=11),
     Release("916a991", level=12),
     Release("69d5c5f", level=14),
+    Release("cc82595", level=14),
 )
 """Oldest first."""
 
