@@ -23,6 +23,11 @@ def pack_programs(root: Path) -> bytes:
             assert name not in sources, f"two recipes are named {name}"
             sources[name] = block
     sources["docstrings.py"] = f"DOCSTRINGS = {list(_docstrings_with_examples(root))!r}\n"
+    return pack_sources(sources)
+
+
+def pack_sources(sources: dict[str, str]) -> bytes:
+    """An archive of these texts, by name. Equal sources give equal bytes."""
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:xz") as archive:
         for name, source in sorted(sources.items()):

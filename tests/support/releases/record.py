@@ -10,6 +10,8 @@ It writes into tests/releases/recorded/COMMIT:
     state.binpb      the state that this release reads from it
     programs.tar.xz  the example programs, and the Python recipes of the manual
     public-names.txt the public Python names
+    LANGUAGE-programs.tar.xz
+                     the example, README and guide of each SDK that sdk_programs.py lists
 
 Then add the commit to `RELEASES` in recordings.py, and its new programs to scenarios.py.
 """
@@ -29,6 +31,7 @@ from coord.daemon.local import LocalCluster
 from tests.support.releases.programs import ARCHIVE, pack_programs
 from tests.support.releases.recordings import RECORDED
 from tests.support.releases.replay import replay_state
+from tests.support.releases.sdk_programs import SOURCES, record_sdk_programs
 from tools.reference.public_api import MODULES
 
 ROOT = Path(coord.__file__).parent.parent
@@ -139,6 +142,8 @@ def main() -> None:
     (target / "formats.binpb").write_bytes(describe_protos())
     (target / "coord.tar.xz").write_bytes(pack_package())
     (target / ARCHIVE).write_bytes(pack_programs(ROOT))
+    for language in SOURCES:
+        record_sdk_programs(target.name, language)
     names = (f"{module}:{name}\n" for module in MODULES for name in import_module(module).__all__)
     (target / "public-names.txt").write_text("".join(sorted(names)))
 
