@@ -290,7 +290,8 @@ class Stepper(ABC):
             self._health.check_space()
             if self.is_idle() and not self._health.grade:
                 return self._replicator.tick()
-        return [] if self._clock.engine_s() < self.due_s() else None
+        due_s = self.due_s()  # It is never before its own reading of the clock, so it comes first.
+        return [] if self._clock.engine_s() < due_s else None
 
     def _is_idle_leader(self) -> bool:
         """After most commits the node takes a step only to plan, and proposes nothing."""

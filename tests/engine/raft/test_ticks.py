@@ -9,6 +9,14 @@ from tests.support.engine.single_engine import SingleEngine
 PERIOD_S = 0.0501
 
 
+class RunningEngine(SingleEngine):
+    """As with a real clock, no two readings are the same."""
+
+    def engine_s(self):
+        self.now_s += 1e-9
+        return self.now_s
+
+
 def tick(node, after_s=PERIOD_S):
     node.now_s += after_s
     return node.engine.tick()
@@ -21,8 +29,8 @@ def answer(leader, messages):
         leader.engine.receive(peer, Raft(raft_term=message.raft_term, append_reply=reply))
 
 
-def idle_leader():
-    leader = SingleEngine()
+def idle_leader(**settings):
+    leader = RunningEngine(**settings)
     leader.become_leader()
     for _ in range(3):
         answer(leader, leader.step(PERIOD_S).outbox)
@@ -32,7 +40,7 @@ def idle_leader():
 
 @pytest.fixture
 def follower():
-    follower = SingleEngine()
+    follower = RunningEngine()
     follower.append("n2", 2, (1, 0), 2, commit=2)
     return follower
 
@@ -75,6 +83,16 @@ def test_a_leader_with_work_needs_a_step(disturb):
     leader = idle_leader()
     disturb(leader)
     assert (leader.engine.is_idle(), tick(leader)) == (False, None)
+
+
+def test_a_leader_that_is_low_on_space_steps_to_send_its_heartbeats():
+    leader = idle_leader(free_bytes_min=1 << 62)
+    for _ in range(3):
+        assert tick(leader, PERIOD_S / 2) == []
+        assert tick(leader, PERIOD_S / 2) is None
+        messages = leader.step(0).outbox
+        assert len(messages) == 2
+        answer(leader, messages)
 
 
 def test_ticks_show_that_a_follower_has_not_stalled_and_its_election_needs_a_step(follower):
