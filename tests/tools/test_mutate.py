@@ -8,13 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from tools.mutate.mutants import generate
+
 pytestmark = pytest.mark.slow
 
 SOURCE = """\
-def is_over(now: int, end: int, log=None):
-    if log:
+def is_over(now: int, end: int, logs=()):
+    for log in logs:
         log.info("checked", 1)
-        raise ValueError(*["two words"])
+        return ValueError(*["two words"])
     return now >= end
 
 
@@ -65,6 +67,23 @@ def mutate(project, *arguments):
         capture_output=True,
         text=True,
     )
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [
+        ("return a and b and c", {"return a and b", "return a and c", "return b and c"}),
+        ("return (a or b) and c", {"return (a or b)", "return c", "return (a) and c"}),
+        ("if a: return b", {"if True: return b", "if False: return b"}),
+        ("return [a for a in b if a]", {"return [a for a in b if True]"}),
+        *((code, {"pass"}) for code in ("a.b()", "await a", "a.b = c", "a += b", "raise a")),
+    ],
+)
+def test_a_mutant_drops_a_condition_or_a_statement(code, expected, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    source = f"async def f():\n    {code}\n"
+    mutated = {mutant.apply(source).splitlines()[1].strip() for mutant in generate("f.py", source)}
+    assert expected <= mutated
 
 
 def test_since_selects_the_changed_lines(project):

@@ -1,4 +1,4 @@
-"""Generates mutants with mutmut's operators.
+"""Generates the mutants of a file.
 
 mutmut's own runner skips properties and other decorated functions, and cannot draw a sample.
 """
@@ -12,8 +12,8 @@ from pathlib import Path
 import libcst as cst
 from libcst.helpers import get_full_name_for_node
 from libcst.metadata import MetadataWrapper, PositionProvider
-from mutmut.mutation.mutators import mutation_operators
 
+from tools.mutate import operators
 from tools.mutate.cache import cached
 
 
@@ -49,12 +49,15 @@ def generate(path: str, source: str) -> list[Mutant]:
         module.visit(visitor)
         return [astuple(mutant) for mutant in visitor.mutants]
 
-    key = version("mutmut") + Path(__file__).read_text() + path + source
+    generator = Path(__file__).read_text() + Path(operators.__file__).read_text()
+    key = version("mutmut") + generator + path + source
     return [Mutant(*fields) for fields in cached(key, visit)]
 
 
 def _is_left_out(node: cst.CSTNode) -> bool:
     """Annotations, decorators, calls of a logger and the wording of messages decide nothing."""
+    if isinstance(node, cst.Expr):
+        return _is_left_out(node.value)
     if isinstance(node, cst.Call):
         receiver = (get_full_name_for_node(node.func) or "").split(".")[-2:-1]
         return receiver in (["log"], ["_log"], ["logger"])
@@ -84,10 +87,8 @@ class _Visitor(cst.CSTVisitor):
         if isinstance(node, cst.FunctionDef | cst.ClassDef):
             self._scopes.append(node)
         elif any(isinstance(scope, cst.FunctionDef) for scope in self._scopes):
-            for kind, _, operator in mutation_operators:
-                if isinstance(node, kind):
-                    for mutated in operator(node):
-                        self._add(node, mutated)
+            for original, mutated in operators.replacements(node):
+                self._add(original, mutated)
         return True
 
     def on_leave(self, original_node: cst.CSTNode) -> None:

@@ -3,70 +3,118 @@
 from collections.abc import Iterable
 from pathlib import Path
 
+
+def _modules(package: str, names: str) -> list[str]:
+    return [f"coord/{package}/{name}.py" for name in names.split()]
+
+
 SOURCES = (
     # Lease rules
-    "coord/core/leases.py",
-    "coord/core/claims.py",
-    "coord/core/lease_budget.py",
-    "coord/core/failsafe.py",
-    "coord/core/planning/former_waits.py",
-    "coord/core/planning/planner.py",
+    *_modules("core", "claims failsafe lease_budget leases locks pauses receipts"),
+    *_modules("node", "addresses receipts"),
     "coord/client/lease",
+    "coord/client/failsafe",
     "coord/client/locks/holding.py",
     "coord/client/locks/tracker.py",
-    "coord/client/failsafe",
     "coord/client/member/failsafe_runner.py",
     "coord/client/transport/failsafe_links.py",
-    "coord/core/receipts.py",
-    "coord/node/receipts.py",
-    "coord/node/addresses.py",
-    "coord/core/locks.py",
-    "coord/core/planning/min_holds.py",
+    # Vouching
+    "coord/core/vouching.py",
+    "coord/node/vouching",
+    # Moves, and the choice of a successor
+    *_modules("core", "drain_times progress replication serving"),
+    *_modules("core/planning", "assignment catch_up drain_order former_waits min_holds moves"),
+    *_modules("core/planning", "not_serving placement planner preference ranking requests"),
+    *_modules("core/planning", "router_reports routers view"),
+    *_modules("node", "fitness serving"),
+    # Supervisor
+    "coord/agent/supervisor",
+    "coord/agent/process/jobs.py",
+    # The databases' rules
+    "coord/agent/databases/lineage",
+    "coord/agent/databases/replication",
+    "coord/agent/databases/*/start/rules.py",
+    "coord/agent/databases/*/synchronous",
+    "coord/agent/databases/mysql/server/relay_logs.py",
+    "coord/agent/databases/postgres/archive/names.py",
+    "coord/agent/databases/postgres/replication/eligibility.py",
+    "coord/agent/databases/sessions/cancelled_commits.py",
+    *_modules("agent/databases", "bootstrap promotion_watch start_plan"),
+    *_modules("agent/databases/storage", "data_directory lost_source replacement set_aside"),
+    "coord/agent/health/dead_disk.py",
     # Access
-    "coord/config/access.py",
-    "coord/config/load_access.py",
+    *_modules("config", "access load_access"),
     "coord/core/lock_names.py",
-    "coord/server/rpc/auth.py",
-    "coord/server/rpc/interceptor.py",
+    *_modules("server/rpc", "auth interceptor"),
     "coord/web/auth.py",
-    "coord/router/logins*.py",
-    "coord/router/pgbouncer_secrets.py",
-    "coord/router/pgbouncer_users.py",
+    *_modules("router", "logins* pgbouncer_secrets pgbouncer_users"),
     # Fencing
-    "coord/fencing/callers.py",
-    "coord/fencing/files.py",
-    "coord/fencing/rpc.py",
-    "coord/fencing/web.py",
+    *_modules("fencing", "callers files rpc sqlite term_file terms web"),
     # State machine
     "coord/core/fsm",
-    "coord/core/settings.py",
-    "coord/core/state.py",
-    "coord/core/nodes.py",
+    *_modules("core", "cluster_time identity keys levels nodes settings spec state"),
     # Raft
     "coord/engine/raft",
     "coord/engine/bootstrap.py",
     # Storage
     "coord/engine/storage",
     "coord/engine/stored_log.py",
-    "coord/wire/commands.py",
-    "coord/wire/states.py",
+    *_modules("wire", "commands states"),
     # Session handlers
     "coord/server/member",
     # Wiring
-    "coord/node/coordinator.py",
-    "coord/node/findings.py",
-    "coord/node/heartbeats.py",
     "coord/node/leader",
-    "coord/node/pending.py",
-    "coord/node/replica.py",
-    "coord/node/request_series.py",
-    "coord/node/state_check.py",
-    "coord/node/taken.py",
-    "coord/node/waiters.py",
-    "coord/daemon/join_guard.py",
-    "coord/daemon/quarantine.py",
-    "coord/daemon/wiring.py",
+    *_modules("node", "apply_monitor cluster_clock coordinator findings freshness heartbeats"),
+    *_modules("node", "pending replay replica request_series state_check taken waiters"),
+    *_modules("daemon", "join_guard quarantine wiring"),
 )
+
+PACKAGES = ("coord/core", "coord/node", "coord/engine", "coord/fencing", "coord/agent/databases")
+"""The packages in which only some modules decide. A test requires that each of their modules is in
+SOURCES or in EXCUSED."""
+
+EXCUSED = (
+    # These only declare types and defaults.
+    *_modules("core", "commands events ids records"),
+    *_modules("engine", "interface settings"),
+    *_modules("node", "interface"),
+    *_modules("agent/databases", "settings"),
+    "coord/agent/databases/*/config",
+    # These describe or check what other modules have decided.
+    *_modules("core", "audit availability evidence history invariants renewal_times slo warnings"),
+    *_modules("core/planning", "downtime explain failsafe_status"),
+    *_modules("node", "absences client_certificates clock_log disk_warnings health_log"),
+    *_modules("node", "report_position status"),
+    "coord/agent/databases/**/checks",
+    # These say when to ask for a move, which the rules in SOURCES then decide.
+    *_modules("core", "restarts schedule time_windows"),
+    # These carry messages and calls, which may be late or lost anyway.
+    "coord/engine/transport",
+    "coord/engine/window.py",
+    *_modules("node", "batch_window forwarding threads"),
+    *_modules("agent/databases", "driver_processes driver_thread"),
+    # These act on a database server or its files. Their tests need a real one, which takes too
+    # long for each mutant.
+    "coord/fencing/postgres",
+    "coord/fencing/redis.py",
+    "coord/agent/databases/*/server",
+    "coord/agent/databases/mysql/events",
+    "coord/agent/databases/postgres/archive",
+    "coord/agent/databases/postgres/provisioning",
+    *_modules("agent/databases", "base disk_watch passwords"),
+    *_modules("agent/databases/sessions", "client_sessions client_sockets lost_clients"),
+    *_modules("agent/databases/storage", "disk_probe files flags journal layout leftovers"),
+    *_modules("agent/databases/storage", "lock_files volumes"),
+    *_modules("agent/databases/mysql", "driver mariadb mysql start/startup"),
+    *_modules("agent/databases/mysql/replication", "activity commit_waits context locks"),
+    *_modules("agent/databases/mysql/replication", "errant_transactions memory_tables primary"),
+    *_modules("agent/databases/mysql/replication", "promotion standby unsynced"),
+    *_modules("agent/databases/postgres", "driver monitor start/facts"),
+    *_modules("agent/databases/postgres/replication", "commit_waits external held_rows primary"),
+    *_modules("agent/databases/postgres/replication", "promotion resumed_primary slots standby"),
+    *_modules("agent/databases/postgres/replication", "verify"),
+)
+"""What is not mutated, unless SOURCES names it too."""
 
 TESTS = (
     "tests/core",
@@ -96,6 +144,14 @@ TESTS = (
     "tests/router/test_logins*.py",
     "tests/router/test_pgbouncer_secrets.py",
     "tests/router/test_pgbouncer_users.py",
+    "tests/agent/supervisor",
+    "tests/agent/process/test_jobs.py",
+    "tests/agent/databases",
+    "tests/agent/health/test_dead_disk.py",
+    "tests/server/admin/test_switchover.py",
+    "tests/server/test_serving.py",
+    "tests/fencing/test_sqlite.py",
+    "tests/fencing/test_term*.py",
     "tests/fencing/test_files.py",
     "tests/fencing/test_rpc.py",
     "tests/fencing/test_*callers.py",
@@ -107,3 +163,9 @@ def files(root: Path, patterns: Iterable[str], name: str = "*.py") -> list[str]:
     matches = [path for pattern in patterns for path in root.glob(pattern)]
     found = {file for path in matches for file in (path.rglob(name) if path.is_dir() else [path])}
     return sorted(str(file.relative_to(root)) for file in found)
+
+
+def unlisted(root: Path) -> list[str]:
+    """The modules of PACKAGES that are neither mutated nor excused."""
+    modules = set(files(root, PACKAGES)) - set(files(root, SOURCES + EXCUSED))
+    return sorted(module for module in modules if not module.endswith("/__init__.py"))
