@@ -122,6 +122,7 @@ class MemberCode:
 
     HOST_CLOCK_FAILS = Code()
     PROGRAM_SLOW = Code()
+    CHECK_SKIPPED = Code()
 
 
 class DatabaseCode:

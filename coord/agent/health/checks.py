@@ -15,6 +15,7 @@ import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.agent.file_calls import RepeatedRead
+from coord.agent.health.skipping import DRIVER_BLOCKED, SkipRule
 from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import without_url
@@ -65,12 +66,12 @@ class Checks:
         driver_blocked: Callable[[], bool] = lambda: False,
     ) -> None:
         """`on_result` receives the check's name, whether it passed, and the error if it did not.
-        A check is repeated promptly while `awaited` is true of its name. A run that the agent could
-        not make has no result, and `on_skipped` gets its name instead."""
+        A check is repeated promptly while `awaited` is true of its name. A run that `SkipRule` skips
+        has no result, and `on_skipped` gets its name instead."""
         self._on_skipped = on_skipped
         self._driver_blocked = driver_blocked
-        self._skipped: set[str] = set()
-        """The checks whose last run had no result."""
+        self._skip_rules: dict[Check, SkipRule] = {}
+        """One for each check that is being repeated."""
         self._awaited = awaited
         self._checks = checks
         self._processes = processes
@@ -103,6 +104,9 @@ class Checks:
         for task in self._program_tasks:
             task.cancel()
         self._program_tasks, self._waiters = [], {}
+        self._skip_rules = {
+            check: rule for check, rule in self._skip_rules.items() if check.about == About.HOST
+        }
 
     @property
     def unanswered(self) -> bool:
@@ -114,8 +118,12 @@ class Checks:
         return any(check.name in names for check in checks)
 
     def warnings(self) -> list[StatusWarning]:
-        """One for each check that the program answers slowly."""
-        return [waiter.warning for waiter in self._waiters.values() if waiter.warning]
+        """One for each check that is skipped, or that the program answers slowly."""
+        sources: list[SkipRule | AnswerWaiter] = [
+            *self._skip_rules.values(),
+            *self._waiters.values(),
+        ]
+        return [source.warning for source in sources if source.warning]
 
     def close(self) -> None:
         for task in [*self._host_tasks, *self._program_tasks]:
@@ -129,7 +137,8 @@ class Checks:
         ]
 
     async def _repeat(self, check: Check) -> None:
-        prompt_s, last_cost_s = PROMPT_FIRST_S, 0.0
+        prompt_s, last_cost_s, now = PROMPT_FIRST_S, 0.0, asyncio.get_running_loop().time
+        rule = self._skip_rules[check] = SkipRule(check.name, now())
         while True:
             began_s, timeout_ms = process_cpu_s(), effective_ms(check.timeout_ms)
             self._timed_out.discard(check.name)
@@ -148,8 +157,13 @@ class Checks:
                 failure = without_url(str(error)) or type(error).__name__
                 shortage = failure if isinstance(error, _NotStarted) else shortage_in(error)
             if failure and check.by_driver and self._driver_blocked():
-                shortage = "the driver is blocked"
-            self._report(check.name, failure, failure and (shortage or attempt.shortage()))
+                shortage = DRIVER_BLOCKED
+            shortage = failure and (shortage or attempt.shortage())
+            if rule.skips(now(), passed=not failure, shortage=shortage):
+                self._skip(check.name)
+            else:
+                cause = failure if shortage in failure else f"{failure} ({shortage})"
+                self._on_result(check.name, not failure, cause)
             interval_s, cost_s = check.interval_ms / 1000, process_cpu_s() - began_s
             if check.by_driver and not failure:
                 interval_s = scaled(interval_s)
@@ -160,16 +174,7 @@ class Checks:
                 prompt_s = min(prompt_s * PROMPT_GROWTH, PROMPT_LAST_S)
             await asyncio.sleep(interval_s)
 
-    def _report(self, name: str, failure: str, shortage: str) -> None:
-        if not shortage:
-            self._skipped.discard(name)
-            self._on_result(name, not failure, failure)
-            return
-        if name not in self._skipped:
-            self._skipped.add(name)
-            log.warning(
-                "check '%s' does not count while the agent cannot run it: %s", name, shortage
-            )
+    def _skip(self, name: str) -> None:
         self._timed_out.discard(name)
         if waiter := self._waiters.get(name):
             waiter.forget_silence()

@@ -1,6 +1,7 @@
 """A check that the agent cannot run says nothing about the program."""
 
 import asyncio
+import errno
 import os
 import socket
 from contextlib import contextmanager
@@ -8,7 +9,9 @@ from contextlib import contextmanager
 import grpc.aio
 import pytest
 
+from coord.agent.health import skipping
 from coord.agent.health.checks import Checks
+from coord.agent.health.skipping import DRIVER_BLOCKED, SkipRule
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import Check, CheckKind
 from coord.system.thread_pool import ThreadPool
@@ -125,3 +128,56 @@ async def test_a_timeout_while_the_driver_is_blocked():
         assert set(runs) == {None}
         blocked = False
         await eventually(lambda: runs[-1] == "no answer within 10 ms")
+
+
+NO_TASKS = "not started: Resource temporarily unavailable"
+
+
+def skipped_s(rule, shortage, times):
+    """The times at which a failed run is skipped."""
+    return [at_s for at_s in times if rule.skips(at_s, passed=False, shortage=shortage)]
+
+
+@pytest.mark.parametrize("shortage", [NO_TASKS, *map(os.strerror, (errno.ENOMEM, errno.ENFILE))])
+def test_a_shortage_that_the_program_may_have_caused_excuses_it_for_20_s(shortage):
+    rule = SkipRule("it", 0)
+    assert skipped_s(rule, shortage, range(100, 110)) == list(range(100, 110))
+    assert (rule.warning.code, shortage in rule.warning.message) == ("check_skipped", True)
+    assert skipped_s(rule, shortage, range(110, 200)) == list(range(110, 119))
+    assert rule.warning is None
+
+
+@pytest.mark.parametrize(
+    "shortage", [DRIVER_BLOCKED, os.strerror(errno.EMFILE), "not started: Too many open files"]
+)
+def test_the_agents_own_trouble_never_counts_and_uses_up_no_excuse(shortage):
+    rule = SkipRule("it", 0)
+    assert len(skipped_s(rule, shortage, range(1000))) == 1000
+    assert len(skipped_s(rule, NO_TASKS, range(1000, 1013))) == 13
+    skipped_s(rule, NO_TASKS, range(1013, 1100))
+    assert skipped_s(rule, shortage, [1100]) == [1100]
+
+
+@pytest.mark.parametrize("interval_s", [1, 5, 60])
+def test_each_shortage_of_12_s_is_excused_if_the_check_passes_between_them(interval_s):
+    rule = SkipRule("it", 0)
+    for began_s in range(300, 3000, 300):
+        times = range(began_s, began_s + 13, interval_s)
+        assert skipped_s(rule, NO_TASKS, times) == list(times)
+        assert not rule.skips(began_s + 200, passed=True, shortage="")
+
+
+def test_a_program_that_never_passes_is_not_excused_anew_by_a_run_that_could_begin():
+    rule, skipped = SkipRule("it", 0), []
+    for at_s in range(0, 200, 2):
+        assert not rule.skips(at_s, passed=False, shortage="")
+        skipped += skipped_s(rule, NO_TASKS, [at_s + 1])
+    assert len(skipped) == 19
+
+
+async def test_a_lasting_shortage_fails_the_check_and_is_named(monkeypatch):
+    monkeypatch.setattr(skipping, "EXCUSED_S", 0.2)
+    with checking(CheckKind.COMMAND, "sh", guardian=Guardian("exit code 2")) as runs:
+        with without_threads():
+            await eventually(lambda: runs and runs[-1])
+        assert (runs[0], runs[-1]) == (None, "exit code 2 (no thread or process starts)")
