@@ -13,7 +13,7 @@ case "$*" in *--editable*) echo "$PWD" >>.venv/installed ;; esac
 def test_a_checkout_that_was_used_elsewhere_is_installed_again_when_it_returns(tmp_path):
     first, second = tmp_path / "first", tmp_path / "second"
     (first / "scripts").mkdir(parents=True)
-    for name in ("pyproject.toml", "scripts/setup", "scripts/debian.sh"):
+    for name in ("pyproject.toml", "scripts/setup", "scripts/debian.sh", "scripts/help.sh"):
         shutil.copy(ROOT / name, first / name)
     python = first / ".venv/bin/python"
     python.parent.mkdir(parents=True)

@@ -66,8 +66,8 @@ class Checks:
         driver_blocked: Callable[[], bool] = lambda: False,
     ) -> None:
         """`on_result` receives the check's name, whether it passed, and the error if it did not.
-        A check is repeated promptly while `awaited` is true of its name. A run that `SkipRule` skips
-        has no result, and `on_skipped` gets its name instead."""
+        A check is repeated promptly while `awaited` is true of its name. A run that `SkipRule`
+        skips has no result, and `on_skipped` gets its name instead."""
         self._on_skipped = on_skipped
         self._driver_blocked = driver_blocked
         self._skip_rules: dict[Check, SkipRule] = {}
