@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.requirements import unavailable
-from tools.chaos import agents, bystanders, lock_users
+from tools.chaos import agents, bystanders, lock_users, rest
 from tools.chaos.checker import (
     SLACK_MS,
     STALL_FACTOR,
@@ -27,7 +27,9 @@ from tools.chaos.checker import (
 )
 from tools.chaos.log_pipe import LogPipe
 from tools.chaos.namespaces import UNSUPPORTED
+from tools.chaos.served import UNSERVED_MAX, ServedCheck
 from tools.harness.ownership import Claim
+from tools.polling import eventually
 
 ROOT = Path(__file__).parents[2]
 MS = 1_000_000
@@ -78,6 +80,7 @@ def test_a_short_run_of_chaos_violates_no_guarantee() -> None:
     assert found["payments"] > 0
     assert found["program_runs"] > 0
     assert found["lock_uses"] > 0
+    assert min(found["called_ok"].values()) > 0
     assert any(name.startswith("minority") for name in found["by_fault"])
     assert (found["overlaps"], found["lost"], found["duplicated"], found["terms_back"]) == (0,) * 4
 
@@ -120,6 +123,62 @@ def test_a_bystander_that_loses_its_term_fails_the_run(tmp_path):
     assert done.returncode == OUTAGE, done.stdout + done.stderr
     found = json.loads(done.stdout)
     assert (found["healthy_terms_lost"], found["outages"]) == (len(bystanders.GROUPS), 0)
+
+
+@pytest.mark.extended
+@pytest.mark.slow
+def test_a_group_that_is_called_ok_but_serves_nobody_fails_the_run(tmp_path):
+    """The agent has no check, so it does not notice that its program is broken."""
+    script = f"sed -i '/^..check/,$d' agent.toml; exec {AGENT} \"$@\""
+    done = run_with_fake_agent(tmp_path, script, "--only=program broken")
+    assert done.returncode == OUTAGE, done.stdout + done.stderr
+    assert json.loads(done.stdout)["ok_but_not_serving"] == 1
+
+
+@pytest.mark.parametrize(
+    ("between", "served", "failures"),
+    [("ok", False, 1), ("unknown", False, 1), ("ok", True, 0), ("warning", False, 0)],
+)
+def test_only_service_or_another_condition_excuses_a_group(between, served, failures):
+    check = ServedCheck()
+    for _ in range(3):
+        for _ in range(UNSERVED_MAX):
+            check.observe("one", "ok", served=False)
+            check.observe("other", "ok", served=True)
+        check.observe("one", between, served=served)
+    assert len(check.failures) == failures
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("trouble", "excess"),
+    [
+        ("pass", []),
+        ("while True: pass", ["cpu_percent"]),
+        ("for _ in range(20): threading.Thread(target=input, daemon=True).start()", ["threads"]),
+        ("pipes = [os.pipe() for _ in range(20)]", ["descriptors"]),
+    ],
+    ids=["rest", "spin", "threads", "descriptors"],
+)
+async def test_a_process_that_spins_or_leaks_is_not_at_rest(trouble, excess):
+    program = f"import os, threading\nprint(flush=True)\ninput()\n{trouble}\ninput()"
+    child = await asyncio.create_subprocess_exec(
+        sys.executable, "-IS", "-c", program, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    try:
+        await child.stdout.readline()
+        process = rest.Process("n1", "node")
+        limit = rest.find_limits({process: await rest.measure_process(child.pid)})["node"]
+        child.stdin.write(b"\n")
+
+        async def is_as_expected():
+            found = rest.describe_excess(process, await rest.measure_process(child.pid), limit)
+            return [name for name in rest.Usage._fields if name in found] == excess
+
+        await eventually(is_as_expected)
+    finally:
+        child.kill()
+        await child.wait()
 
 
 def test_old_output_does_not_count_as_a_running_program(tmp_path, monkeypatch):
@@ -179,6 +238,7 @@ def test_faults_are_selected_by_name_pattern_and_target():
         "minority": [],
         "storage": [],
         "members": [],
+        "programs": [],
         "agents": ["guardian frozen", "guardian killed"],
         "failsafe": [],
         "databases": [],

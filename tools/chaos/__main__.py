@@ -8,6 +8,7 @@ was lost or duplicated, and that every failover stayed within its bound.
 A second group runs a program under coord-agent. Its hosts get blocked logs, slow and full state
 disks, exhausted resources, frozen and killed processes, and clones, with and without a network cut.
 The programs' own output must show that no two ran at once and that one ran after every fault.
+A run of a minute or more begins with a program that stops answering, and one that leaks threads.
 
 Three processes compete for two locks, and share the network faults of the payment example. No two
 may hold a lock at once, each use must have a higher term, and both locks must be taken at the end.
@@ -30,11 +31,16 @@ and threads. No healthy server may be restarted, except for memory, and the rout
 a switchover. That adds about two minutes, so a run that is shorter than that omits it unless
 --only selects it.
 
+Throughout, a group that `status` calls ok for a while must serve its callers. After the faults of
+all disks, before failsafe mode and at the end, the processes must come back to rest: none may use
+clearly more CPU time, threads or descriptors than one of its kind did before the first fault.
+
 Exit status:
 
     0   passed
     1   a safety guarantee was violated
-    2   an outage lasted too long, or a bystander lost its term
+    2   an outage lasted too long, a bystander lost its term, "ok" was not true, or a process did
+        not come back to rest
     3   no result: the fault selection is invalid, the run was aborted, or this system cannot
         create namespaces or mount FUSE
 """
@@ -59,7 +65,8 @@ from tools.chaos.nemesis import CLEAN, NO_FUSE, OUTAGE, VIOLATION
 EXIT_STATUS = {CLEAN: 0, VIOLATION: 1, OUTAGE: 2}
 """Maps the nemesis's exit status to this program's. Any other status means no result."""
 NO_RESULT = 3
-DATABASES_MINUTES = 2
+SHORTEST_MINUTES = {"programs": 1, "databases": 2}
+"""A shorter run has these targets only on request."""
 
 
 def parse_options() -> argparse.Namespace:
@@ -84,8 +91,8 @@ def parse_options() -> argparse.Namespace:
         default=[],
         metavar="FAULT",
         help='inject only these: a name ("without power"), a pattern ("guardian *"), a target '
-        "(nodes, minority, storage, members, agents, failsafe, databases) or a kind (disks, "
-        "clocks); repeat the option or separate with commas",
+        "(nodes, minority, storage, members, programs, agents, failsafe, databases) or a kind "
+        "(disks, clocks); repeat the option or separate with commas",
     )
     parser.add_argument(
         "--skip",
@@ -121,8 +128,8 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--json", action="store_true", help="print only the result, as JSON")
     parser.add_argument("--keep", action="store_true", help="keep the logs even if the run passes")
     args = parser.parse_args()
-    if args.minutes < DATABASES_MINUTES and not args.only:
-        args.skip.append("databases")
+    if not args.only:
+        args.skip += [name for name, minutes in SHORTEST_MINUTES.items() if args.minutes < minutes]
     if args.minority:
         args.skip += [target for target in TARGETS if target != "minority"]
     return args

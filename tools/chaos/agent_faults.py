@@ -5,6 +5,7 @@ import random
 import resource
 import shutil
 import signal
+import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
@@ -19,6 +20,8 @@ SLOW_MS = LEASE_S * 1000 // 4
 """Longer than the margin between the kill deadline and the end of the lease, yet short enough for
 a new agent to take over the session."""
 STALLED_MS = LEASE_S * 1500
+BROKEN_MAX_S = 35
+TASKS_MAX = 100
 
 
 @asynccontextmanager
@@ -142,6 +145,36 @@ async def without_processes(
 
 
 @asynccontextmanager
+async def program_broken(
+    testbed: Testbed, victim: str, rng: random.Random, number: signal.Signals = signal.SIGUSR2
+) -> AsyncIterator[None]:
+    """It answers no caller until it is restarted.
+
+    If the agent does not do that, the check of "ok" fails the run, and this fault ends it."""
+    host, until_s = testbed.agents[victim], time.monotonic() + BROKEN_MAX_S
+    if pid := (await host.joined())["pid"]:
+        send_signal([pid], number)
+        while pid in host.pids():
+            if time.monotonic() > until_s:
+                send_signal([pid], signal.SIGKILL)
+            await asyncio.sleep(0.5)
+    yield
+
+
+@asynccontextmanager
+async def program_leaks(testbed: Testbed, victim: str, rng: random.Random) -> AsyncIterator[None]:
+    """It uses up the threads of its host, so that its check cannot begin either."""
+    limit = testbed.agents[victim].process_limit
+    assert limit is not None
+    limit.write_text(str(TASKS_MAX))
+    try:
+        async with program_broken(testbed, victim, rng, signal.SIGUSR1):
+            yield
+    finally:
+        limit.write_text("max")
+
+
+@asynccontextmanager
 async def cut_until_failover(
     testbed: Testbed, victim: str, rng: random.Random
 ) -> AsyncIterator[None]:
@@ -182,6 +215,10 @@ NEED_DISKS = _with_cuts(
     }
 )
 NEED_CGROUPS = _with_cuts({"agent without processes": without_processes})
+PROGRAM_FAULTS: dict[str, Fault] = {
+    "program broken": program_broken,
+    "program leaks threads": program_leaks,
+}
 AGENT_FAULTS: dict[str, Fault] = {
     "agent cut off": cut_until_failover,
     "agent host rebooted": rebooted,

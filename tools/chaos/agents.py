@@ -9,7 +9,7 @@ import sys
 import time
 import uuid
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +30,7 @@ GROUP_CONFIG = f'[[group]]\nname = "{GROUP}"\nlease = "{LEASE_S}s"\n'
 TIMEOUT_S = 45
 """For a failover or a restart, while the nodes have faults too and the machine is busy."""
 POLL_S = 0.1
+CALL_S = 2
 PROGRAM = Path(__file__).with_name("agent_program.py")
 
 
@@ -88,6 +89,8 @@ class AgentHost:
         self._executable = executable
         self._endpoints = endpoints
         self._output = output
+        self.service = folder / f"{host.name}.service"
+        """The socket on which the program answers its callers."""
         self._socket = folder / f"{host.name}.sock"
         self._cgroups = cgroups.create(folder.name, host.name)
         self.process_limit = cgroups.process_limit(self._cgroups)
@@ -103,13 +106,15 @@ class AgentHost:
         after booting a disk image. It sees neither the original's processes nor its cgroups.
         """
         await self.kill()
-        config = self.folder / "agent.toml"
+        config, program = self.folder / "agent.toml", (sys.executable, "-IS", str(PROGRAM))
+        check = shlex.join([*program, str(self.service)])
         config.write_text(
             f'[member]\ngroup = "{GROUP}"\nid = "{self.name}"\n'
             f"endpoints = {json.dumps(self._endpoints)}\n"
             f'[agent]\nstate = "{(clone_of or self).state}"\n'
             f'[witness]\nsocket = "{self._socket}"\n'
             '[process]\nrun = "primary"\nstop_timeout = "1s"\nwithin = "5s"\n'
+            f'[[check]]\nkind = "command"\ncommand = {json.dumps(check)}\n'
         )
         unshare = ["unshare", "--mount"]
         setup = [
@@ -127,7 +132,7 @@ class AgentHost:
             *(*self.log.redirect, *self._host.enter, *unshare),
             *("sh", "-ec", "\n".join([*setup, 'exec "$@"']), "sh"),
             *(str(self._executable), "--config", str(config), "--"),
-            *(sys.executable, "-IS", str(PROGRAM), str(self._output)),
+            *(*program, str(self._output), str(self.service)),
             log=self._log_file,
         )
 
@@ -170,6 +175,16 @@ class AgentHost:
         async with deadline(f"{self.name} did not reload"):
             while old["agent"] in self.pids():  # noqa: ASYNC110 -- not a child of this process
                 await asyncio.sleep(POLL_S)
+
+
+async def is_answering(service: Path) -> bool:
+    """Calls the program on this socket."""
+    with suppress(OSError):
+        async with asyncio.timeout(CALL_S):
+            reader, writer = await asyncio.open_unix_connection(service)
+            with closing(writer):
+                return bool(await reader.read())
+    return False
 
 
 def send_signal(pids: Sequence[int], number: signal.Signals) -> None:

@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from tools.chaos import minority_faults
-from tools.chaos.agent_faults import AGENT_FAULTS, NEED_CGROUPS, NEED_DISKS
+from tools.chaos.agent_faults import AGENT_FAULTS, NEED_CGROUPS, NEED_DISKS, PROGRAM_FAULTS
 from tools.chaos.databases import shortages
 from tools.chaos.failsafe_faults import FAILSAFE_FAULTS
 from tools.chaos.faults import CLOCK_FAULTS, DISK_FAULTS, MEMBER_FAULTS, NODE_FAULTS
@@ -19,6 +19,7 @@ TARGETS: dict[str, Mapping[str, AnyFault]] = {
     "minority": MINORITY_FAULTS,
     "storage": STORAGE_FAULTS,
     "members": MEMBER_FAULTS,
+    "programs": PROGRAM_FAULTS,
     "agents": AGENT_FAULTS,
     "failsafe": FAILSAFE_FAULTS,
     "databases": shortages.DATABASE_FAULTS,
@@ -26,8 +27,13 @@ TARGETS: dict[str, Mapping[str, AnyFault]] = {
 REQUIREMENTS = {
     "disks": {*DISK_FAULTS, *NEED_DISKS, *minority_faults.NEED_DISKS},
     "clocks": set(CLOCK_FAULTS),
-    "process limits": {*NEED_CGROUPS, *shortages.NEED_CGROUPS, "without threads"},
-    "agents": {*AGENT_FAULTS, *shortages.DATABASE_FAULTS},
+    "process limits": {
+        *NEED_CGROUPS,
+        *shortages.NEED_CGROUPS,
+        "without threads",
+        "program leaks threads",
+    },
+    "agents": {*AGENT_FAULTS, *PROGRAM_FAULTS, *shortages.DATABASE_FAULTS},
     "databases": set(shortages.DATABASE_FAULTS),
 }
 """The faults that are impossible without each optional part of the testbed."""

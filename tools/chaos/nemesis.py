@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from coord.errors import CoordError
-from tools.chaos import bystanders, lock_users
+from tools.chaos import bystanders, lock_users, rest
 from tools.chaos.agents import AGENTS, TIMEOUT_S
 from tools.chaos.catalog import REQUIREMENTS, AnyFault, select
 from tools.chaos.checker import (
@@ -40,6 +40,7 @@ from tools.chaos.failsafe_faults import FailsafeFault, Subject, Trial
 from tools.chaos.failsafe_groups import Agents, FailsafeGroup, Gateways
 from tools.chaos.faults import CLUSTER_WIDE, EXEMPT_FROM_BOUND, Fault
 from tools.chaos.healthy_terms import LostTerm, TermCheck, Trouble
+from tools.chaos.served import ServedCheck
 from tools.chaos.testbed import Testbed
 from tools.harness.payments import GATEWAYS, LEASE_MS
 
@@ -68,6 +69,8 @@ class Campaign:
     testbed: Testbed
     until_s: float
     quiet: bool
+    limits: Mapping[str, rest.Usage]
+    """What each kind of process may use at rest."""
     faults: Counter[str] = field(default_factory=Counter)
     injected_ns: list[int] = field(default_factory=list)
     exempt_spans: list[Span] = field(default_factory=list)
@@ -79,6 +82,8 @@ class Campaign:
     """What did not recover after its fault ended."""
     failsafe_missed: list[str] = field(default_factory=list)
     """Where a primary in failsafe mode did not continue, stop or hand over on time."""
+    restless: list[str] = field(default_factory=list)
+    """The processes that did not come back to rest."""
     started_ns: int = field(default_factory=time.monotonic_ns)
 
     def log_event(self, message: str) -> None:
@@ -89,8 +94,20 @@ class Campaign:
         if not self.quiet:
             print(line, flush=True)
 
+    async def check_rest(self, hosts: Sequence[str]) -> None:
+        """For hosts that have recovered from their faults."""
+        if not self.unrecovered:
+            for process in await rest.find_restless(self.testbed, hosts, self.limits):
+                self.log_event(f"not at rest: {process}")
+                self.restless.append(process)
+
     async def inject_repeatedly(
-        self, names: Sequence[str], faults: Mapping[str, Fault], rng: random.Random
+        self,
+        names: Sequence[str],
+        faults: Mapping[str, Fault],
+        rng: random.Random,
+        *,
+        once: bool = False,
     ) -> None:
         """Inject every fault once in random order, and repeat until the time is up."""
         while faults:
@@ -108,6 +125,8 @@ class Campaign:
                 finally:
                     self.affected.discard(victim)
                 await asyncio.sleep((0 if names == AGENTS else LEASE_S) + rng.random())
+            if once:
+                return
 
     async def _choose_victim(self, names: Sequence[str], rng: random.Random) -> str:
         """Always draw the same number of values, so that a seed's faults do not depend on who
@@ -303,6 +322,8 @@ async def inject_in_nodes(
         random.Random(f"{args.seed} storage"),
         alone=[target for target in faults if faults[target]] == ["storage"],
     )
+    if faults["storage"] and faults["nodes"]:  # The next faults restart nodes.
+        await campaign.check_rest(nodes)
     await asyncio.gather(
         *(
             campaign.inject_repeatedly(
@@ -311,6 +332,14 @@ async def inject_in_nodes(
             for n in range((len(nodes) - 1) // 2)
         )
     )
+
+
+async def inject_in_agents(
+    campaign: Campaign, faults: dict[str, dict[str, AnyFault]], seed: int
+) -> None:
+    rng, more_follow = random.Random(f"{seed} programs"), bool(faults["agents"])
+    await campaign.inject_repeatedly(AGENTS, faults["programs"], rng, once=more_follow)
+    await campaign.inject_repeatedly(AGENTS, faults["agents"], random.Random(f"{seed} agents"))
 
 
 def check_terms(campaign: Campaign, *, strict: bool) -> tuple[list[LostTerm], float]:
@@ -331,8 +360,10 @@ async def inject(
     groups: Sequence[FailsafeGroup],
     faults: dict[str, dict[str, AnyFault]],
     args: argparse.Namespace,
+    served: asyncio.Task[None],
 ) -> None:
-    """Injects faults until the time is up, then waits for everything to recover."""
+    """Injects faults until the time is up, then waits for everything to recover. `served` is
+    cancelled before the callers stop."""
     testbed, seed = campaign.testbed, args.seed
     failsafe_s = (STRICT_FAILSAFE_SHARE if args.failsafe else FAILSAFE_SHARE) * args.minutes * 60
     if faults["failsafe"]:
@@ -340,17 +371,20 @@ async def inject(
     await asyncio.gather(
         inject_in_nodes(campaign, faults, args),
         campaign.inject_repeatedly(GATEWAYS, faults["members"], random.Random(f"{seed} members")),
-        campaign.inject_repeatedly(AGENTS, faults["agents"], random.Random(f"{seed} agents")),
+        inject_in_agents(campaign, faults, seed),
     )
     try:
         await testbed.wait_until_healthy()
         campaign.bystanders_until_ns = await testbed.stop_bystanders()
         if not campaign.unrecovered:
             await testbed.wait_for_agents()
+        await campaign.check_rest(testbed.coord_hosts)
         if faults["failsafe"] and not campaign.unrecovered:
             # Counted from now, or a slow recovery would leave a short run without this phase.
             campaign.until_s, rng = time.monotonic() + failsafe_s, random.Random(f"{seed} failsafe")
             await campaign.inject_in_failsafe(groups, faults["failsafe"], rng)
+            await campaign.check_rest(testbed.coord_hosts)
+        served.cancel()
         await testbed.stop_clients()
         await testbed.wait_for_locks()
     except (CoordError, TimeoutError) as error:
@@ -415,10 +449,15 @@ async def run(args: argparse.Namespace) -> int:
                 task.cancel()
             return NOT_STARTED
         await testbed.start_clients()
-        campaign = Campaign(testbed, time.monotonic() + args.minutes * 60, quiet=args.json)
+        served = ServedCheck()
+        tasks.append(asyncio.create_task(served.run(testbed)))
+        before = await rest.measure(testbed, testbed.coord_hosts)
+        campaign = Campaign(
+            testbed, time.monotonic() + args.minutes * 60, args.json, rest.find_limits(before)
+        )
         for part, reason in testbed.unavailable.items():
             campaign.log_event(f"skipping the faults that need {part}: {reason}")
-        await inject(campaign, groups, faults, args)
+        await inject(campaign, groups, faults, args, served=tasks[-1])
         ended_ns = time.monotonic_ns()
         agreed = campaign.unrecovered or await verify_cluster(campaign)
         for task in tasks:
@@ -458,6 +497,9 @@ async def run(args: argparse.Namespace) -> int:
             + len(late),
             "healthy_terms_lost": len(lost_terms),
             "healthy_primary_s": round(checked_s),
+            "not_at_rest": len(campaign.restless),
+            "ok_but_not_serving": len(served.failures),
+            "called_ok": dict(served.checked),
             "payments": accounts.acknowledged,
             "terms": len({claim.term for own in claims for claim in own}),
             "program_runs": len(runs),
@@ -477,6 +519,8 @@ async def run(args: argparse.Namespace) -> int:
         await inject_in_databases(campaign, faults["databases"], seed, result)
     for message in campaign.unrecovered:
         campaign.log_event(f"did not recover: {message}")
+    for message in served.failures:
+        campaign.log_event(message)
     log_failures(campaign, found, overlapping)
     for lost in lost_terms:
         at_s = (lost.at_ns - campaign.started_ns) / 1e9
@@ -489,7 +533,8 @@ async def run(args: argparse.Namespace) -> int:
         result[key] for key in ("overlaps", "lost", "duplicated", "terms_back", "nodes_disagree")
     ):
         return VIOLATION
-    return OUTAGE if result["outages"] or lost_terms else CLEAN
+    failed = result["outages"] or lost_terms or campaign.restless or served.failures
+    return OUTAGE if failed else CLEAN
 
 
 def log_failures(campaign: Campaign, found: Sequence[Outage], overlaps: Sequence[Overlap]) -> None:

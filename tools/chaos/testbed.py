@@ -48,6 +48,8 @@ class Testbed(PaymentService):
         """`agent`: the `coord-agent` executable, or None to run no agents."""
         self.agent_names = AGENTS if agent else ()
         self.nodes = tuple(f"n{number}" for number in range(1, nodes + 1))
+        self.coord_hosts = (*self.nodes, *GATEWAYS, *self.agent_names)
+        """Those that get faults."""
         self.network = Network(folder, seed)
         names = (*self.nodes, *GATEWAYS, CUSTOMERS, *AGENTS, CLONE, bystanders.HOST)
         self.hosts = {name: self.network.add_host(name, n) for n, name in enumerate(names, 1)}
