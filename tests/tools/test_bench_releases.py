@@ -12,6 +12,7 @@ from tools.bench.cases import compare, starved
 from tools.bench.cluster import start_cluster
 from tools.bench.node_work import count_metrics
 from tools.bench.programs import ROOT
+from tools.bench.reactions import LIMIT_S
 from tools.bench.releases import unpack_releases
 
 pytestmark = pytest.mark.slow
@@ -65,8 +66,15 @@ def test_the_search_ends_if_every_quota_or_none_loses_roles():
 
 
 async def test_a_round_of_the_comparison_fills_every_row():
-    [results] = (await compare.measure(quick=True)).values()
+    [results] = (await compare.measure(quick=True, only="times")).values()
     assert [row.name for row in compare.ROWS if not results[row.name] > 0] == []
+
+
+@pytest.mark.extended
+@pytest.mark.needs("postgres", "root")
+async def test_a_round_of_the_reactions_fills_every_row():
+    [results] = (await compare.measure(quick=True, only="reactions")).values()
+    assert [row.name for row in compare.REACTION_ROWS if not 0 < results[row.name] < LIMIT_S] == []
 
 
 async def test_a_cluster_without_members_counts_no_renewals():

@@ -1,7 +1,7 @@
 """The times that users see, with an earlier release (--release) and the checkout in turn.
 
 Each round starts new clusters at the default timing. It times three failovers, some switchovers,
-writes and a lock.
+writes and a lock. Three of the rounds also time the reactions to faults.
 """
 
 import asyncio
@@ -12,12 +12,14 @@ from statistics import median
 from typing import Any
 
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.errors import ConfigError
 from tools.bench import node_faults
 from tools.bench.cases.locks import run_uses
 from tools.bench.cases.switchover import measure_gap_ms
 from tools.bench.cluster import GROUP, MemberGroup, start_cluster, start_group
 from tools.bench.generators.grpc_client import open_channel
 from tools.bench.programs import build_command
+from tools.bench.reactions import time_reactions
 from tools.bench.releases import unpack_releases
 from tools.bench.report import Row, Samples, format_comparison
 from tools.bench.systems.registry import COORD
@@ -43,18 +45,36 @@ ROWS = (
     Row("acquire and release a free lock", "lock_ms", "ms"),
     Row("rounds", "failover_ms_n"),
 )
+REACTION_ROUNDS = 3
+REACTION_ROWS = (
+    Row("election in a quiet cluster, leader frozen", "election_s", "s"),
+    Row("a hung program serves again", "hung_program_s", "s"),
+    Row("a program that leaks threads serves again", "leaking_program_s", "s"),
+    Row("PostgreSQL: no commit in a switchover", "postgres_switchover_s", "s"),
+    Row("PostgreSQL: the same with a hung client of the WAL", "postgres_hung_client_s", "s"),
+    Row("PostgreSQL: a commit 5 s after a standby is lost", "postgres_lost_standby_s", "s"),
+    Row("rounds of reactions", "election_s_n"),
+)
+PARTS = ("times", "reactions")
 
 
-async def measure(quick: bool, rounds: int = 0, release: str = "") -> dict[str, dict[str, Any]]:
+async def measure(
+    quick: bool, rounds: int = 0, release: str = "", only: str = ""
+) -> dict[str, dict[str, Any]]:
     """Return the results by release."""
+    if only not in ("", *PARTS):
+        raise ConfigError(f"`compare` has no part {only!r}: give --only {' or '.join(PARTS)}")
     rounds = rounds or (1 if quick else 11)
     with unpack_releases(release) as releases:
         samples = {one.name: Samples(one.name) for one in releases}
         for number in range(rounds):
             for one in reversed(releases) if number % 2 else releases:
                 with one.selected():
-                    samples[one.name].add(await time_handovers(phase=(number + 0.5) / rounds))
-                    samples[one.name].add(await time_requests())
+                    if only != "reactions":
+                        samples[one.name].add(await time_handovers(phase=(number + 0.5) / rounds))
+                        samples[one.name].add(await time_requests())
+                    if only != "times" and number < REACTION_ROUNDS:
+                        samples[one.name].add(await time_reactions())
     return {name: one.summarize() for name, one in samples.items()}
 
 
@@ -105,4 +125,4 @@ async def time_write_ms(stub: admin_pb2_grpc.AdminServiceStub, pause_s: float) -
 
 
 def format_table(results: Mapping[str, Mapping[str, object]]) -> str:
-    return format_comparison("coord", results, ROWS)
+    return format_comparison("coord", results, (*ROWS, *REACTION_ROWS))
