@@ -1,7 +1,26 @@
 """Mutants of failsafe mode: the member's rules in `client.failsafe.tracker`, and the coordinator's
 in `core.failsafe`. Where both sides enforce a rule, the mutant removes it from both.
 
-docs/development/simulator.md lists the safeguards that have no mutant.
+These safeguards have no mutant. A test in tests/client/failsafe/test_tracker.py,
+tests/core/test_failsafe.py or tests/core/test_failsafe_waits.py fails if one is removed.
+
+- A member that works as primary promises nothing. Removing it causes no overlap. The member refuses
+  an earlier primary anyway, because of its lower term, and a promise to a later one is harmless.
+- A member promises only to successors, and for no longer than their lease with its drift margin.
+  The connections between members already refuse other callers, and no simulated member asks for a
+  longer promise.
+- A member that may itself be the former primary does not report that primary as stopped while its
+  own work is still stopping. The checkers count an SDK member as stopped once it has given up its
+  term, so they do not see work that continues.
+- A member keeps its promise even if a restored cluster, which knows of no former primary, grants it
+  the slot, and even after a restart (test_failsafe_links.py). Such a restore is exempt from the
+  check for two primaries.
+- Proof that a process has stopped (rule 5) counts only if every former primary knows that process's
+  certificate. A primary does not extend its deadline with a certificate that it has given up. It
+  matters only if a copy of the member acts within one round trip of the certificate's registration.
+- Promises that were given for one term do not extend the next. If a second primary's session
+  expires, the cluster still waits as long as the first one requires. It matters only if the
+  successors, the lease or the drift change between two terms in quick succession.
 """
 
 from dataclasses import replace

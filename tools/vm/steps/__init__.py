@@ -1,4 +1,29 @@
-"""The steps, in the order of a full run."""
+"""The steps, in the order of a full run.
+
+Each series gets new guests, which reach only each other and the test. By their first steps:
+
+- deploy: the install guide reaches a passed drill in five commands, with no edited file. A further
+  `deploy` changes nothing, renewed certificates move no primary, and a rebooted machine returns.
+- deploy-postgres: the same for PostgreSQL. A row written through the router survives the drill.
+- jump-host: behind a jump host, with one hardened guest, a program is rolled out under load without
+  a failed request. Then a host is replaced, a backup restored and coord uninstalled.
+- deploy-upgrade: `deploy` upgrades a cluster that the previous release's manual installed.
+- install: the manual installation, CA rotation, restore and upgrade, with power cuts, reboots,
+  pauses and a frozen agent. Here and in deploy-upgrade, two copies of the service may run at once
+  only after a pause.
+
+Emulated guests are too slow for the default lease, though their clocks run at real speed. The first
+three series use the timing that `deploy` proposes, and the other two set longer timeouts.
+
+Containers lose what they have not synced in a power cut. They leave out `pause` and `watchdog`,
+which need a kernel of their own, and add these:
+
+- services: everyday work on PostgreSQL, MariaDB and a program with an SDK, 20 power cuts while an
+  application writes, and a restore after the loss of two hosts.
+- adopt-postgres, adopt-mariadb: the adoption of three of Debian's servers.
+- previous-release: an upgrade, a switchover, a power cut and the removal of a lost host, while
+  callers write through every router. No acknowledged row may be missing.
+"""
 
 from collections.abc import Awaitable, Callable
 
