@@ -596,7 +596,7 @@ def test_a_backup_blocks_nothing_and_outlasts_a_switchover(site):
 @pytest.mark.skipif(not shutil.which("pgbackrest"), reason="pgBackRest is not installed")
 def test_the_recovery_guide_rolls_the_group_back(site):
     page = "point-in-time-recovery.md"
-    script, deploy, back_up, complete, stop, recreate, move, restore, start = guide(page)
+    _, _, script, deploy, back_up, complete, stop, recreate, move, restore, start = guide(page)
     options, bootstrap = guide(page, "toml")
     (repository := site.cluster.mkdir("repository")).chmod(0o777)
 

@@ -13,7 +13,7 @@ import coord
 from coord.errors import CoordError, InvalidArgument, Unavailable
 from coord.testing import Cluster
 
-GUIDE = Path(__file__).parents[2] / "docs/how-to/sdk-testing.md"
+GUIDE = Path(__file__).parents[2] / "docs/how-to/sdk.md"
 CONFTEST = """
 import coord.testing
 
@@ -59,7 +59,7 @@ def python(*arguments, cwd, **variables):
 def test_the_fixtures_work_in_another_project_under_xdist_without_pytest_asyncio(tmp_path):
     (tmp_path / "conftest.py").write_text(CONFTEST)
     (tmp_path / "test_service.py").write_text(TESTS)
-    (example,) = re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.S)
+    (example,) = re.findall(r"```python\n(# test_reports.py\n.*?)```", GUIDE.read_text(), re.S)
     (tmp_path / "test_reports.py").write_text(example)
     output = python(
         *("-m", "pytest", "-p", "xdist", "-n", "2", "-W", "error", "--strict-markers"),

@@ -13,7 +13,6 @@ from tools.reference import (
     agent_toml,
     cli,
     configuration,
-    database_starts,
     http_api,
     metrics,
     public_api,
@@ -29,11 +28,10 @@ PAGES: dict[str, Render] = {
     "agent-toml.md": agent_toml.render,
     "cli.md": cli.render,
     "configuration.md": configuration.render,
-    "database-starts.md": database_starts.render,
     "http-api.md": http_api.render,
     "metrics.md": metrics.render,
     "python-api.md": python_api.render,
-    "roles.md": roles.render,
+    "security.md": roles.render,
     "warnings.md": warning_codes.render,
 }
 

@@ -24,11 +24,14 @@ WIDTH = 88
 """A longer signature gets one line for each parameter."""
 EXPLAINED_BY_DOCSTRING = ("coord.errors", "coord.testing", "coord.fencing.")
 """The docstrings of these modules address users. Those of the others describe coord's source."""
+NAMES_ONLY = ("coord.config", "coord.daemon.", "coord.client.")
+"""Few programs need these modules, so the page only lists their names."""
 
 
 def render() -> Iterator[str]:
     seen: dict[str, str] = {}
-    for module in MODULES:
+    listed = [module for module in MODULES if module.startswith(NAMES_ONLY)]
+    for module in (one for one in MODULES if one not in listed):
         yield f"## `{module}`\n"
         if module.startswith(EXPLAINED_BY_DOCSTRING):
             yield from _docstring(find_module(module))
@@ -48,6 +51,19 @@ def render() -> Iterator[str]:
         if constants:
             yield f"### Constants of `{module}`\n"
             yield from _attributes("constant", constants)
+    yield "## Other public names\n"
+    yield "Few programs need these. Python's `help()` shows their signatures and descriptions.\n"
+    for module in listed:
+        names = (_name_with_members(name, one) for name, one in exports(module).items())
+        yield f"- `{module}`: {', '.join(names)}."
+
+
+def _name_with_members(name: str, definition: Definition) -> str:
+    """A class that the page describes under another name needs no list of members."""
+    if not isinstance(definition, griffe.Class) or name in exports("coord"):
+        return f"`{name}`"
+    public = [one for one in members(definition) if not one.startswith("_")]
+    return f"`{name}` ({code_list(public)})"
 
 
 def _is_in_hierarchy(definition: griffe.Class | griffe.Function) -> bool:

@@ -1,6 +1,22 @@
 """Tells the application from its libraries, which may start something on first use and keep it.
 
-A release does not wait for that, so code is a library only on evidence.
+A release does not wait for that, so code is a library only on evidence. The first rule that
+applies decides. The application's *locations* are those of the work's package and the main script,
+and the current directory. A *project* has a pyproject.toml or setup.py.
+
+1. Everything below a package `_vendor` or `vendored` is a library. A package directly below
+   `vendor` or `third_party` is one if its `__version__` differs from the application's.
+2. A top-level package that sets `__coord_library__` is what that says.
+3. The standard library is a library. The main script is the application's, and so is the package
+   or installed distribution that defines the work.
+4. Other installed code is a library: it is in site-packages or dist-packages, or has a .dist-info.
+5. Code is the application's if the directory from which it is imported (or the parent of that
+   `src`) contains one of the locations.
+6. So is a project whose Git repository or uv workspace contains one, unless it is in a directory
+   such as `vendor`, `third_party` or `deps`.
+7. Any other project, such a directory, a zip file, or a package with its own `__version__` is a
+   library.
+8. Everything else is the application's.
 """
 
 import re

@@ -15,6 +15,7 @@ from tools.vm.ssh import SUDO_PASSWORD, create_replacement, grant_access, harden
 from tools.vm.testbed import Testbed
 
 GUIDE = "how-to/maintain.md"
+BACKUPS = "how-to/databases/point-in-time-recovery.md"
 ADD_PROGRAM = "web --port 8000 --http-check / --router 8080 -- /etc/coord-web/serve"
 ADD = "coordctl service add --host n2 --host n3"
 PROGRAM = "#!/bin/sh\nprintf {version} >index.html\nexec python3 -m http.server 8000\n"
@@ -77,9 +78,9 @@ async def restore(testbed: Testbed) -> None:
     output = await _run(testbed, f"coordctl deploy --wheels {testbed.checkout}/wheels")
     (workstation.directory / "database").write_text(re.findall(r"postgresql://\S+", output)[0])
     await _sql(testbed, "CREATE TABLE items AS SELECT 7 AS n")
-    await _run(testbed, section(GUIDE, "## Back up").block())
+    await _run(testbed, section(BACKUPS, "## Back up").block())
     await _sql(testbed, "DROP TABLE items")
-    await _run(testbed, section(GUIDE, "## Restore").block())
+    await _run(testbed, section(BACKUPS, "## Restore a database").block())
     require(await _sql(testbed, "TABLE items") == "7", "the row is not back")
 
 
