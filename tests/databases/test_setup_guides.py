@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[2]
 BIN = Path(sys.executable).parent
 NODES = ("n1", "n2", "n3")
-SET_UP = "databases/set-up.md"
+SET_UP = "install-manually.md"
 COORD_GID = "64321"
 """Stands for the group coord, which setup-debian would create."""
 ENVIRONMENT = {"PATH": f"{BIN}:{os.environ['PATH']}", "COORD_ENDPOINTS": "", "COORD_CONFIG": ""}
@@ -143,11 +143,11 @@ def install_cluster(machines):
 
 def follow_guide(machines, hosts):
     cluster = machines.cluster
-    guide = section(SET_UP, "## 1.", "## With MariaDB")
+    guide = section(SET_UP, "## Set up a database", "### With MariaDB")
     on_node, on_workstation, on_host, check = blocks(guide, "sh")
     written = files(guide)
     if cluster.database != "postgres":
-        changes = section(SET_UP, "## With MariaDB", "## A token")
+        changes = section(SET_UP, "### With MariaDB", "### A token")
         if cluster.database == "mysql":
             changes = changes.replace("[mariadb]", f'[mysql]\nprograms = "{cluster.bin}"')
             changes = changes.replace("--database mariadb", "--database mysql")

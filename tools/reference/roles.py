@@ -1,4 +1,4 @@
-"""docs/reference/roles.md: which role may call which rpc."""
+"""The end of docs/reference/security.md: which role may call which rpc."""
 
 from collections import defaultdict
 from collections.abc import Iterator

@@ -100,7 +100,7 @@ def _change_without_waiting(
 
 
 class PasswordChange:
-    """The three steps of docs/reference/security.md. They write only that file and reload the
+    """The three steps of docs/how-to/maintain-manually.md. They write only that file and reload the
     agents, so they work while a host is lost, whatever else has to be deployed."""
 
     def __init__(

@@ -13,7 +13,7 @@ from tools.vm.testbed import Testbed
 
 GROUP = "orders"
 GUIDE = partial(section, "how-to/databases/adoption.md")
-SET_UP = partial(section, "how-to/databases/set-up.md")
+SET_UP = partial(section, "how-to/install-manually.md")
 INSTALL = "sudo DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends"
 
 POSTGRES = Database(GROUP, "PGPASSWORD=shop psql -XAt -h {host} -p 6432 -U shop -c")
@@ -74,8 +74,12 @@ async def adopt_postgres(testbed: Testbed) -> None:
         f"sudo tee -a /etc/postgresql/{version}/main/pg_hba.conf; sudo systemctl reload postgresql"
     )
 
-    agent = SET_UP("## 2.").file("orders.toml").replace("/var/lib/postgresql/orders", data)
-    await _install_agents(testbed, agent, "postgres", SET_UP("## 3.").block())
+    agent = (
+        SET_UP("### Write the agent")
+        .file("orders.toml")
+        .replace("/var/lib/postgresql/orders", data)
+    )
+    await _install_agents(testbed, agent, "postgres", SET_UP("### Set up each host").block())
     copies = await _identify_files(testbed, f"{data}/PG_VERSION")
     start = GUIDE("### PostgreSQL").block().replace("17", version)
     for guest in (*replicas, primary):
@@ -100,9 +104,9 @@ async def adopt_mariadb(testbed: Testbed) -> None:
     for guest in replicas:
         await eventually(partial(guest.run, "sudo mariadb -e 'SHOW GRANTS FOR coord'"))
 
-    member = SET_UP("## 2.").file("orders.toml").partition("[postgres]")[0]
+    member = SET_UP("### Write the agent").file("orders.toml").partition("[postgres]")[0]
     agent = member.replace(":5432", ":3306") + GUIDE("## 3.").block("[mariadb]", "toml")
-    await _install_agents(testbed, agent, "mysql", SET_UP("## With MariaDB").block())
+    await _install_agents(testbed, agent, "mysql", SET_UP("### With MariaDB").block())
     copies = await _identify_files(testbed, "/var/lib/mysql/shop/items.ibd")
     start = GUIDE("### MariaDB and MySQL")
     for guest in testbed.guests:
@@ -134,7 +138,7 @@ async def _add_group(testbed: Testbed, further_keys: str = "") -> str:
     """Step 1. Returns the agents' password."""
     workstation = testbed.workstation
     with (workstation.cluster / "cluster.toml").open("a") as file:
-        file.write(f"\n{SET_UP('## 1.').file('cluster.toml')}{further_keys}")
+        file.write(f"\n{SET_UP('### Add the group').file('cluster.toml')}{further_keys}")
     deploy, _, rest = GUIDE("## 1.").block().partition("\n")
     await run_deploy(testbed, deploy)
     await workstation.run(rest)
@@ -144,7 +148,7 @@ async def _add_group(testbed: Testbed, further_keys: str = "") -> str:
 async def _install_agents(testbed: Testbed, agent: str, user: str, block: str) -> None:
     """Step 3. `agent` is the first host's file, and `block` has the commands of a new database."""
     agent = "".join(line for line in agent.splitlines(True) if "first_sql" not in line)
-    drop_in = SET_UP("## 2.").block("[Service]", "ini").replace("postgres", user)
+    drop_in = SET_UP("### Write the agent").block("[Service]", "ini").replace("postgres", user)
     script = "\n".join(commands(block)[2:-1]).replace(" first.sql", "")
     script = script.replace("setup-debian", "setup-debian --wheels wheels")
     certificates = ("certs/ca.crt", f"certs/{GROUP}.crt", f"certs/{GROUP}.key")
