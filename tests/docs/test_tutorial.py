@@ -114,3 +114,19 @@ def test_the_tutorial_shows_what_its_commands_do(shell, tmp_path):
 
     assert not list((tmp_path / "tutorial").iterdir())
     assert not list((tmp_path / "temporary").glob("coord-dev-*"))
+
+
+def test_the_installation_leaves_the_environment_of_the_demo_alone(tmp_path):
+    """The demo may have made `.venv` with another Python, and mixing two breaks both."""
+    clone = tmp_path / "clone"
+    (clone / ".venv").mkdir(parents=True)
+    [step] = re.findall(r"^```sh\n(.*?)^```", PAGE.read_text(), re.M | re.S)
+    offline = f'python3() {{ {sys.executable} "$@" --without-pip; }}; pip() {{ :; }}\n'
+    prefix = subprocess.check_output(
+        ["bash", "-ec", f"{offline}{step}python -c 'import sys; print(sys.prefix)'"],
+        cwd=clone,
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+        text=True,
+    )
+    assert list(clone.rglob("*")) == [clone / ".venv"]
+    assert Path(prefix.strip()).parent == tmp_path
