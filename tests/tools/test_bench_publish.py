@@ -1,6 +1,7 @@
 """`scripts/bench all` keeps its results, and publishes only those of a full run."""
 
 import json
+import re
 import shutil
 
 import pytest
@@ -99,6 +100,15 @@ def test_each_table_names_its_own_version(checkout, tmp_path):
     assert "| 71 MB |\n\nMeasured with coord 1.1.0.\n" in text
     assert "`RESOURCE_EXHAUSTED` | not measured |\n\nMeasured with coord 1.0.0.\n" in text
     assert text.count("Measured with") == 2
+
+
+def test_no_table_shows_an_earlier_release():
+    records = add_published({})
+    for table in TABLES.keys() - {"setup"}:
+        named = set(re.findall(r"\b\d+\.\d+\.\d+\b", TABLES[table](records)))
+        releases = {record["versions"]["coord"] for record in records.values()}
+        [measured] = find_versions(table, records)
+        assert named & releases <= {measured}, table
 
 
 def test_quick_results_neither_reach_the_docs_nor_replace_full_ones(checkout, tmp_path):

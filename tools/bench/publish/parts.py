@@ -24,8 +24,6 @@ class Part(NamedTuple):
 
 FEW = "--rounds 2"
 MANY = "--members 20000 --streams 200 --lease 10000"
-EARLIER = "--release 69d5c5f8"
-"""The last release."""
 SMALL = "--members 60 --seconds 3 --rounds 1"
 _PARTS = (
     Part("callers-postgres-sessions", "callers --only postgres_sessions", 240),
@@ -51,7 +49,7 @@ _PARTS = (
     Part("writes", "writes --peers etcd,zookeeper", 90),
     Part("writes-tls", "writes --peers etcd --tls --rounds 11", 180),
     Part("locks", "locks --tls", 110),
-    Part("cost", f"cost {EARLIER}", 290, "--only 3,postgres"),
+    Part("cost", "cost", 150, "--only 3,postgres"),
     Part("members", "members --peers etcd,zookeeper --seconds 12", 70, SMALL),
     Part("members-tls", "members --peers etcd --tls --seconds 12 --rounds 5", 230, SMALL),
     Part(
@@ -69,8 +67,8 @@ _PARTS = (
     Part("recovery", "recovery", 300, "--members 60"),
     Part("recovery-500", "recovery --members 500", 400, "--members 80"),
     Part("recovery-800", "recovery --members 800", 400, "--members 100"),
-    Part("starved", f"starved {EARLIER}", 570, SMALL),
-    Part("compare", f"compare {EARLIER}", 450),
+    Part("starved", "starved", 340, SMALL),
+    Part("compare", "compare", 450),
     Part("growth", "growth", 70),
 )
 PARTS = {part.name: part for part in _PARTS}

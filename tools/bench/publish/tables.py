@@ -186,19 +186,33 @@ def format_recovery(records: Records) -> str:
     return recovery.format_columns("primaries", columns) if columns else f"Recovery: {MISSING}."
 
 
+def keep_newest(releases: Result) -> dict[str, Any]:
+    """A part that ran with `--release` has an earlier release first, which is not published."""
+    return dict(list(releases.items())[-1:])
+
+
+def get_costs(records: Records) -> dict[str, Result]:
+    return {case: keep_newest(releases) for case, releases in get(records, "cost").items()}
+
+
 def format_starved(records: Records) -> str:
     results = get(records, "starved")
-    return starved.format_trials(results) if results else f"Shortage of CPU: {MISSING}."
+    if not results:
+        return f"Shortage of CPU: {MISSING}."
+    newest = keep_newest(results["releases"])
+    series = [one | {"release": ""} for one in results["series"] if one["release"] in newest]
+    return starved.format_trials(results | {"series": series})
 
 
 def format_quotas(records: Records) -> str:
-    results = get(records, "starved")
-    return starved.format_quotas(results) if "releases" in results else f"Quotas: {MISSING}."
+    newest = keep_newest(get(records, "starved", "releases"))
+    return starved.format_quotas({"releases": newest}) if newest else f"Quotas: {MISSING}."
 
 
 def format_compare(records: Records) -> str:
-    results = get(records, "compare")
-    return compare.format_table(results) if results else f"Comparison: {MISSING}."
+    newest = keep_newest(get(records, "compare"))
+    table = compare.format_table(newest) if newest else f"Default lease: {MISSING}."
+    return table.replace("**", "")  # A single column has no best value.
 
 
 def format_idle(records: Records) -> str:
@@ -250,7 +264,11 @@ def format_beside_etcd(records: Records) -> str:
     lease = failovers.get("coord", {}).get("lease", MISSING)
     times_ms = (failovers.get(name, {}).get("failover_leader_ms") for name in systems)
     writes_ms = (get(records, "writes-tls", name, "write_p50_ms") for name in systems)
-    newest: Result = next(reversed(get(records, "cost", "30").values()), {})
+
+    def show_costs(case: str) -> list[str]:
+        newest: Result = next(reversed(get(records, "cost", case).values()), {})
+        return [show(newest.get(f"{name}_percent")) for name in systems]
+
     return format_rows(
         [
             ["Median", *systems],
@@ -259,10 +277,8 @@ def format_beside_etcd(records: Records) -> str:
                 *(show(one, "s", 0.001) for one in times_ms),
             ],
             ["A write to the cluster", *(show(one, "ms") for one in writes_ms)],
-            [
-                "The nodes' CPU time with 30 members, in % of a core",
-                *(show(newest.get(f"{name}_percent")) for name in systems),
-            ],
+            ["The nodes' CPU time with 30 members, in % of a core", *show_costs("30")],
+            ["The same with one PostgreSQL group, or with Patroni", *show_costs("postgres")],
         ]
     )
 
@@ -279,8 +295,7 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "pools": lambda records: pools.format_table(combine(records, "pools")),
     "quorum": lambda records: quorum.format_table(get(records, "quorum")),
     "regions": lambda records: regions.format_table(get(records, "regions")),
-    "cost": lambda records: cost.format_costs(get(records, "cost")),
-    "work": lambda records: cost.format_work(get(records, "cost")),
+    "cost": lambda records: cost.format_costs(get_costs(records)),
     "heartbeats": format_heartbeats,
     "writes": format_writes,
     "locks": lambda records: locks.format_table(get(records, "locks")),
@@ -307,6 +322,5 @@ def find_parts(table: str, records: Records) -> list[str]:
 
 
 def find_versions(table: str, records: Records) -> list[str]:
-    """Return coord's versions in the table, unless it compares releases and so names them."""
-    shown = (records[part] for part in find_parts(table, records))
-    return sorted({one["versions"]["coord"] for one in shown if "--release" not in one["command"]})
+    """Return the versions of coord that the table's results are from."""
+    return sorted({records[part]["versions"]["coord"] for part in find_parts(table, records)})
