@@ -12,10 +12,6 @@ SECTIONS = {
         "init": "Write the configuration and the certificates of a new cluster.",
         "service": "Add, remove and maintain the programs and databases of a cluster's directory.",
         "deploy": "Install, change or upgrade the hosts of a cluster's directory, through ssh.",
-        "replace-host": "Install a new machine in place of a lost host.",
-        "remove-host": "Take a running or lost host out of the cluster.",
-        "restore-cluster": "Restore a deployed cluster that has lost the majority of its nodes.",
-        "recover": "Rebuild a cluster's lost directory from its hosts.",
         "uninstall": "Stop all services and nodes, and remove coord from the hosts.",
     },
     "Inspect": {
@@ -40,6 +36,12 @@ SECTIONS = {
         "lock": "Run a command once while holding a group's lease.",
         "router": "Give a group a stable address that holds requests during a failover.",
     },
+    "Recover": {
+        "replace-host": "Install a new machine in place of a lost host.",
+        "remove-host": "Take a running or lost host out of the cluster.",
+        "recover": "Rebuild a cluster's lost directory from its hosts.",
+        "restore-cluster": "Restore a deployed cluster that has lost the majority of its nodes.",
+    },
     "Manage": {
         "group": "List, create, configure and delete groups (services that need a primary).",
         "member": "List, drain, undrain, clone and remove members.",
@@ -59,6 +61,13 @@ SECTIONS = {
     },
 }
 """As `coordctl --help` lists them, each with the first sentence of its own help."""
+SUBCOMMANDS = {
+    "Recover": {
+        "backup restore": "Restore a cluster that was set up by hand and has lost that majority.",
+        "service restore": "Restore the content of a database, while the cluster works.",
+    },
+}
+"""Listed at the end of a section too, because they are easily confused with its commands."""
 MODULES = {
     "failover": "switchover",
     "restore-cluster": "restore_cluster",

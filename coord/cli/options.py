@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from coord.cli.command_table import SECTIONS, LazyCommands
+from coord.cli.command_table import SECTIONS, SUBCOMMANDS, LazyCommands
 from coord.cli.output.cells import WIDTH
 from coord.cli.output.pipes import echo_verbatim
 from coord.cli.paths import PathType
@@ -362,7 +362,7 @@ class RootCommand(CommandGroup):
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for title, summaries in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl(list(summaries.items()))
+                formatter.write_dl(list((summaries | SUBCOMMANDS.get(title, {})).items()))
         records = [param.get_help_record(ctx) for param in self.get_params(ctx)]
         with formatter.section("Global options (before or after the command)"):
             formatter.write_dl([record for record in records if record])

@@ -81,6 +81,13 @@ def test_only_a_current_node_can_say_that_a_group_is_unknown(coordctl, node):
     assert coordctl("status", "nope").exit_code == 4
 
 
+def test_the_help_tells_the_restoring_commands_apart(coordctl):
+    section = coordctl("--help").stdout.partition("\nRecover:\n")[2].partition("\n\n")[0]
+    for command in ("recover", "restore-cluster", "backup restore", "service restore"):
+        assert f"  {command}  " in section
+        assert coordctl("help", *command.split()).exit_code == 0
+
+
 def test_the_help_of_status_explains_its_columns(coordctl):
     rows = re.findall(r"(?m)^(?:NODE|GROUP +PRIMARY) +(.*)", coordctl("status").stdout)
     assert len(rows) == 2
