@@ -83,9 +83,17 @@ def test_drill_schedule_without_a_group_is_a_usage_error(coordctl, node) -> None
 def test_explain_concludes_nothing_false_from_an_empty_answer(coordctl, node, options) -> None:
     """Nodes of 0.5.0 give no verdicts for a primary, and no successor for a dead member."""
     node.responses["Explain"] = admin_pb2.ExplainResponse(summary=["A line."])
-    output = coordctl("explain", "payments", *options).stdout
-    assert "joined" not in output
-    assert ("No candidates" in output) == ("No member would take over" in output) == (not options)
+    assert coordctl("explain", "payments", *options).stdout == "A line.\n"
+
+
+def test_explain_does_not_repeat_that_no_member_would_take_over(coordctl, node) -> None:
+    node.responses["Explain"] = admin_pb2.ExplainResponse(
+        summary=["If its primary crashed: no member is fit to take over."],
+        verdicts=[{"member": "b", "reason": "drained"}],
+    )
+    output = coordctl("explain", "payments").stdout
+    assert output.count("take over") == 1
+    assert "drained" in output
 
 
 def test_explain_passes_member_and_rejects_it_with_if(coordctl, node) -> None:

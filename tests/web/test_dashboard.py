@@ -178,6 +178,21 @@ async def test_html_in_a_label_is_shown_as_text(serving, page):
         assert "owned" not in await page.title()
 
 
+async def test_a_row_shows_its_warning_once(serving, page):
+    async with serving() as port:
+        alone = group("g", member("a", 0))
+        alone.condition = "warning"
+        alone.warning_details.add(code="no_standby", message="no standby is eligible")
+        port.api.set_status(alone)
+        await open_dashboard(page, port)
+        row = page.locator("details.group")
+        shown = row.get_by_text("no standby is eligible").locator("visible=true")
+        for _ in ("opened", "closed"):
+            await row.locator("summary strong").click()
+            await expect(row.locator(".warnings li")).to_have_count(1)
+            await expect(shown).to_have_count(1)
+
+
 async def test_the_headline_has_the_warnings_that_belong_to_no_group(serving, page):
     details = [{"group": "g", "message": "noise"}, {"message": "g: of the cluster"}]
     async with serving() as port:

@@ -44,9 +44,9 @@ def explain(settings: CliSettings, group: str, what_if: str, member: str) -> Non
 def format_explanation(response: admin_pb2.ExplainResponse, *, of_member: bool) -> Iterator[str]:
     for line in response.summary:
         yield wrap(line, indent="  ")
-    if of_member and not response.verdicts:
-        return  # Nodes up to 0.5.0 leave them out for a primary, and for a member that is not live.
-    if not response.successor:
+    if not response.verdicts:
+        return
+    if of_member and not response.successor:  # A group's summary has said so already.
         yield colorize("No member would take over automatically at present.", WARN)
     yield ""
     yield from format_candidates(response.verdicts, response.successor)

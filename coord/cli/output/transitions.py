@@ -59,5 +59,4 @@ def format_candidates(
         )
         for verdict in candidates
     ]
-    empty = ["No candidates: no other member is live."]
-    return table(["CANDIDATE", "ELIGIBLE", "REASON"], rows) if rows else iter(empty)
+    return table(["CANDIDATE", "ELIGIBLE", "REASON"], rows)

@@ -109,6 +109,8 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
         summary.append(f"If {question}: the lock would be free when its lease has expired.")
     elif not successor:
         why = choice.waiting if ranking.eligible else "no member is fit to take over"
+        if not ranking.verdicts:
+            why = "no other member is live to take over"
         obstacle = f"If {question}: {why}."
         summary.append(obstacle)
     else:

@@ -35,12 +35,14 @@ export class Row {
     this.element.dataset.state = stateOf(group);
     this.searchText = searchTerms(group).join("\n").toLowerCase();
     const term = group.slots.length === 1 && group.slots[0].term;
+    const brief = summarize(group);
+    const isWarning = warningsOf(group).some((one) => brief.startsWith(one.message));
     this.summary.replaceChildren(
       mark(stateOf(group)),
       html(
         "span.name",
         html("span.title", html("strong", group.name), failsafeTag(group)),
-        html("span.dim", summarize(group)),
+        html(isWarning ? "span.dim.first-warning" : "span.dim", brief),
       ),
       html("span.primary", primary(group)),
       html("span.term", Number(term) > 0 && [html("span.spoken", "term "), term]),

@@ -97,7 +97,7 @@ def test_the_obstacle_is_named_although_other_lines_follow_it(cluster):
     taken = Taken(handle=new.handle, slot=SlotIndex(0), term=Term(cluster.term()), delay_ms=20)
     cluster.apply(Renew(taken=(taken,)))
     explanation = explain(cluster.view, cluster.group)
-    assert explanation.obstacle == "If its primary crashed: no member is fit to take over."
+    assert explanation.obstacle.startswith("If its primary crashed: no other member is live")
     assert explanation.summary[-1].startswith("Objective")
 
 
