@@ -1,4 +1,13 @@
-"""Chooses the members for a router that spreads callers over standbys or owners."""
+"""Chooses the members for a router that spreads callers over standbys or owners.
+
+Callers go to the members that serve a slot, or else to the fit standbys. A standby is fit if it
+passes the nodes' `/standby` check, its program is ready, and any lag that it has is within the
+limit. While no primary serves, it stays fit without replicating. If none is fit, a reachable
+standby that is only unusable gets the callers, and otherwise the primary.
+
+Only the leader has the reports. Until a new one has a standby's heartbeat, it leaves that standby
+with the routers that use it.
+"""
 
 from collections.abc import Set
 from enum import IntEnum

@@ -1,4 +1,11 @@
-"""The real clocks. No other module reads one."""
+"""The real clocks. No other module reads one.
+
+Linux has two clocks for elapsed time. CLOCK_BOOTTIME counts a suspend, but a time daemon can change
+its rate by far more than `max_clock_drift`. CLOCK_MONOTONIC_RAW is never adjusted, but stops during
+a suspend. A deadline must not come late, so it follows whichever has advanced more. A wait for
+another's lease must not be cut short, so it follows the one that has advanced less.
+`max_clock_drift` therefore only has to cover the differences between the machines' hardware.
+"""
 
 import threading
 import time

@@ -2,7 +2,6 @@
 
 import importlib
 import pickle
-import re
 import subprocess
 import sys
 from operator import attrgetter
@@ -119,14 +118,6 @@ def test_a_program_with_old_names_type_checks(tmp_path):
     )
     assert result.returncode == 0, result.stdout
     assert "SharedConnection" in result.stdout  # Not Any.
-
-
-def test_every_alias_is_documented():
-    table = (ROOT / "docs/reference/compatibility.md").read_text().partition("## Renamed")[2]
-    aliases = [compat.MODULES, *compat.NAMES.values(), *compat.KEYWORDS.values()]
-    aliases += map(attribute_aliases, ATTRIBUTES)
-    names = {name for pairs in aliases for pair in pairs.items() for name in pair}
-    assert names <= set(re.findall(r"[\w.]+", table))
 
 
 @pytest.mark.slow

@@ -361,35 +361,73 @@ async def _request_release(trial: Trial, member: Member, session: bytes, term: i
 _with_locks = partial(Scenario, feature="locks", needs_stream=True)
 
 SCENARIOS = {
+    # A primary's work takes a lock. It is cut off for more than a lease while it asks, and again
+    # while it holds the lock. The process must survive, and work again.
     "lock-in-member": _with_locks(partial(locks.inside_work, "in-member")),
+    # As lock-in-member, but in the work of another lock.
     "lock-in-lock": _with_locks(partial(locks.inside_work, "in-lock")),
+    # A holder is cut off, and its work hangs. Another takes and releases the lock, and the first is
+    # connected again. It must still end its work.
     "lock-later-holder": _with_locks(locks.later_holder, ("13",), release_leases=1.5),
+    # After one use, all endpoints lead to another cluster for two leases, and then back.
     "lock-other-cluster": _with_locks(locks.other_cluster, ("11",)),
+    # Two processes want one lock. An operator moves it, and its next holder is cut off.
     "lock-exclusion": _with_locks(locks.exclusion, ("9", "15")),
+    # Two nodes get new names and addresses, and a lease later the third is stopped. The term must
+    # survive.
     "replaced-nodes": Scenario(replaced_nodes, feature="node-list", needs_stream=True),
+    # The primary is cut off without such a request, and its work hangs. The release timeout is half
+    # a lease.
     "stuck-in-partition": Scenario(stuck_in_partition, ("13",), release_leases=0.5),
+    # Other messages arrive, but acknowledgements only after the deadline. `Released` is lost.
     "expired-lease": Scenario(expired_lease, ("4", "5", "A6"), ("1", "4"), needs_stream=True),
+    # One endpoint, and later all, lead to another cluster of the same name. At last that ignores
+    # the metadata.
     "other-cluster": Scenario(other_cluster, ("11",), ("11",), needs_stream=True),
+    # The primary is killed right after a renewal.
     "crash": Scenario(crash),
+    # No message reaches or leaves the primary.
     "partition": Scenario(partition, ("3", "15")),
+    # The primary is frozen for longer than its lease, and wakes without news.
     "frozen-member": Scenario(frozen_member, ("1",)),
+    # An operator moves the slot.
     "switchover": Scenario(switchover, ("9", "A6")),
+    # The primary gets SIGTERM.
     "sigterm": Scenario(sigterm, ("9", "A7")),
+    # The primary is asked to release its slot and is cut off, and its work hangs.
     "stuck-work": Scenario(stuck_work, ("13",), needs_stream=True),
+    # The CA, the certificate and the token are replaced, and the connections break. The term must
+    # survive.
     "renewed-credentials": Scenario(renewed_credentials),
+    # The only acknowledgement takes more than half of the lease.
     "slow-ack": Scenario(slow_ack, ("2", "4"), ("2", "4"), needs_stream=True),
+    # The primary wakes after its deadline, and finds an acknowledgement.
     "ack-after-freeze": Scenario(ack_after_freeze, ("5",), needs_stream=True),
+    # Old roles arrive, and messages for another session.
     "outdated-messages": Scenario(outdated_messages, ("10",), ("10",), needs_stream=True),
+    # A new term replaces the running one, and is offered again after its release.
     "next-term": Scenario(next_term, ("6",), needs_stream=True),
+    # Two processes take turns, and cancel each use. The lock must stay held until the work has
+    # stopped.
     "lock-cancelled": _with_locks(locks.cancelled, ("9",)),
+    # A free lock is granted, but the connection breaks before the answer. The work must run under
+    # that term.
     "lock-lost-answer": _with_locks(locks.lost_answer, ("A5",)),
+    # A second process uses the primary's member id.
     "duplicate-id": Scenario(duplicate_id, ("16",)),
+    # The session ends, and the next one is granted a lower term.
     "lower-term": Scenario(lower_term, ("12", "16"), needs_stream=True),
+    # The first `Open` gets no answer.
     "lost-open": Scenario(lost_open, ("A5",), needs_stream=True),
+    # The relay adds 2^62 to every term.
     "large-terms": Scenario(large_terms, ("8",)),
+    # The endpoints lead to two clusters from the start.
     "two-clusters": Scenario(two_clusters, ("11",)),
+    # The leader, to which the primary is connected, is killed.
     "killed-node": Scenario(_keeps_term("A1"), ("A1",), node_fault=Nodes.kill),
+    # The leader, to which the primary is connected, is frozen.
     "frozen-node": Scenario(_keeps_term("A2"), ("A2",), node_fault=Nodes.freeze),
+    # All nodes are killed, and return after the lease.
     "outage": Scenario(recovers, ("15", "A6"), node_fault=Nodes.kill_all),
 }
 """Long ones come first, so that those which run at the same time end together."""

@@ -23,12 +23,6 @@ def test_each_rule_has_a_scenario_or_a_reason_for_having_none():
     assert observed == RULES.keys() - NOT_OBSERVABLE.keys()
 
 
-def test_the_manual_lists_every_scenario_with_its_rules():
-    section = (ROOT / "docs/reference/conformance.md").read_text().split("\n## Scenarios\n")[1]
-    listed = dict(re.findall(r"^\| `(.*?)` \|.*\| (.*?) ?\|$", section, re.MULTILINE))
-    assert listed == {name: ", ".join(scenario.rules) for name, scenario in SCENARIOS.items()}
-
-
 def test_only_a_withdrawal_may_repeat_the_request_id_of_a_session_that_has_ended():
     record = Record("a")
     record.sent(SessionRequest(open={"request_id": "r"}))
