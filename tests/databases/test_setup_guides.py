@@ -55,7 +55,8 @@ class Machines:
 
     def localize(self, machine, text):
         text = re.sub(r"10\.0\.0\.\d+:\d+", lambda at: f"127.0.0.1:{self.ports[at[0]]}", text)
-        moved = r"""(?<=[\s"'=])/(?=etc|var|usr(?!/bin))"""
+        programs = re.escape(str(self.cluster.bin))
+        moved = rf"""(?<=[\s"'=])(?!{programs})/(?=etc|var|usr(?!/bin))"""
         return re.sub(moved, f"{self.root(machine)}/", text)
 
     def root(self, machine):
@@ -164,7 +165,10 @@ def follow_guide(machines, hosts):
     machines.run("workstation", on_workstation.replace("config apply", "config apply --yes"))
 
     # The database's table is the last one in the file.
-    written["orders.toml"] += f'listen = "127.0.0.1"\noptions = {json.dumps(cluster.options)}\n'
+    options = tomllib.loads(written["orders.toml"])[cluster.database].get("options", [])
+    options += cluster.options
+    written["orders.toml"] = re.sub(r"(?m)^options = .*\n", "", written["orders.toml"])
+    written["orders.toml"] += f'listen = "127.0.0.1"\noptions = {json.dumps(options)}\n'
     for number, host in enumerate(hosts, 1):
         name = host.name = f"db-{number}"
         for file, text in written.items():
