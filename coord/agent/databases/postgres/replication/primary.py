@@ -15,6 +15,7 @@ from coord.agent.databases.postgres.config.parameters import SLOT_SYNC_VERSION
 from coord.agent.databases.postgres.monitor import Context, Monitor
 from coord.agent.databases.postgres.replication import external, slots, verify
 from coord.agent.databases.postgres.replication.commit_waits import (
+    END_OF_RECORD,
     PostgresCancellations,
     read_waits,
 )
@@ -106,6 +107,10 @@ class PrimaryMonitor(Monitor):
         """The other members, as the nodes last listed them. Empty until they first have."""
         self._nearby: set[str] = set()
         """Those that `synchronous_regions` keeps from confirming commits."""
+        self._live: set[str] = set()
+        """Those that had a session then."""
+        self._probed: set[str] = set()
+        """The members without a session for which `_probe_lost` has written WAL."""
         self._warnings: dict[Code, str] = {}
         """The last text for each code; empty if that warning does not apply."""
         self._roles_due = True
@@ -424,6 +429,7 @@ class PrimaryMonitor(Monitor):
         me = self._context.identity
         members = await self._context.group_record.client.members(me.group)
         self._members = [one.member for one in members if one.member != me.id]
+        self._live = {one.member for one in members if one.state == "live"}
         if self._server.settings.synchronous_regions is SynchronousRegions.OTHER:
             self._nearby = nearby(members, me.id)
         if self._choice:
@@ -433,6 +439,7 @@ class PrimaryMonitor(Monitor):
         if self._context.group_record.failsafe.offline:
             return SLOTS_CYCLE_S
         await self._read_members()
+        await self._probe_lost()
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)
         version = data_version(self._server.data) or 0
         self._warn(
@@ -442,6 +449,16 @@ class PrimaryMonitor(Monitor):
         subscriptions = await external.subscription_warning(self._session, self._synchronous_mode)
         self._warn(ReplicationCode.SUBSCRIPTIONS_AT_RISK, subscriptions)
         return SLOTS_CYCLE_S
+
+    async def _probe_lost(self) -> None:
+        """Writes WAL once when an awaited member has lost its session. A standby counts as stalled
+        only while it lacks some, and the next commit would have to wait for that. One whose agent
+        alone is down confirms it."""
+        awaited = set(self._sync.awaited)
+        self._probed &= {*self._members, *awaited} - self._live
+        if lost := awaited - self._live - self._probed:
+            await self._server.query(END_OF_RECORD)
+            self._probed |= lost
 
     async def _release_rows(self) -> float:
         holds = await self._held_rows.release(self._context.clock.node_ms())
