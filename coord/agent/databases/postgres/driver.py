@@ -11,7 +11,7 @@ everything else from the server.
 import asyncio
 import logging
 import signal
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -40,6 +40,7 @@ from coord.agent.databases.postgres.replication.promotion import (
     read_candidate,
 )
 from coord.agent.databases.postgres.replication.resumed_primary import ResumedPrimary
+from coord.agent.databases.postgres.replication.silent_clients import SilentClients
 from coord.agent.databases.postgres.replication.standby import StandbyMonitor
 from coord.agent.databases.postgres.server.client_sessions import PostgresSessions
 from coord.agent.databases.postgres.server.health import HealthCheck, RecoveryProgress
@@ -115,6 +116,7 @@ class PostgresDriver(ServerDriver):
         self._recovery = RecoveryProgress(settings.data)
         self._reserve = ConnectionReserve(server, clock)
         self._watch = PromotionWatch(self.group_record, clock, self._waits_for_disk)
+        self._silent_clients = SilentClients(server, clock, self._needed_senders)
         self._programs = ProgramCopy(settings)
         self._executable: Path | None = None
         """What `prepare` has chosen for the next start."""
@@ -151,6 +153,10 @@ class PostgresDriver(ServerDriver):
 
     async def _read_peer(self, address: str) -> History | None:
         return await eligibility.read_peer(self._context, address)
+
+    async def _needed_senders(self, silent: Set[int]) -> Set[int]:
+        role = self._monitor
+        return await role.needed_senders(silent) if isinstance(role, PrimaryMonitor) else set()
 
     # ---- status ----
 
@@ -224,6 +230,7 @@ class PostgresDriver(ServerDriver):
         self._archive.stop()
         self._watch.stop()
         self._reserve.stop()
+        self._silent_clients.start()
         self._health = HealthCheck(self._server, self._context.clock)
         await self._server.disconnect()
         await self._context.write(lambda: None)  # A cancelled job may still be writing.
@@ -389,6 +396,7 @@ class PostgresDriver(ServerDriver):
     def resume(self, role_context: RoleContext) -> None:
         self._lock.resume()
         self._reserve.start()
+        self._silent_clients.start()
         self._reload_due = True
         PostgresSessions(self._server, self._context.clock).restore()
         self._health = HealthCheck(self._server, self._context.clock, was_ready=True)
@@ -434,6 +442,7 @@ class PostgresDriver(ServerDriver):
         elif change == RoleChange.DEMOTE:
             await self._demote()
             self._archive.limit_shutdown()
+            self._silent_clients.start(expects_shutdown=True)
         elif isinstance(self._monitor, StandbyMonitor):
             # The owner may refuse to open. The monitor redirects an adopted standby once it has.
             other = role_context.primary not in ("", role_context.member)
@@ -471,6 +480,7 @@ class PostgresDriver(ServerDriver):
         with suppress(TimeoutError):
             async with asyncio.timeout(CHECKPOINT_S):
                 await self._monitor.checkpoint()
+                await self._monitor.note_senders()
         self._monitor.expect_shutdown()
 
     async def _open(self, role_context: RoleContext) -> None:

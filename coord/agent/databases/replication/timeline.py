@@ -14,6 +14,7 @@ _CONTROL: Final = struct.Struct("=QIIi4xqQQI")
 """The first fields of pg_control, which are the same in all versions from 13 on: identifier, two
 versions, state, time, checkpoint, its redo, its timeline."""
 _SHUT_DOWN: Final = 1
+_SHUT_DOWN_IN_RECOVERY: Final = 2
 RESTORED: Final = "; coord-agent restored a backup as timeline "
 """Added to the reason in a timeline's history file, with its number and a random token: two
 restores of one backup can choose the same number and position. Later timelines inherit it."""
@@ -32,6 +33,13 @@ class ControlFile:
     """It was shut down cleanly as a primary."""
     redo: int = 0
     """Where crash recovery begins."""
+    clean_standby: bool = False
+    """It was shut down cleanly in recovery."""
+
+    @property
+    def is_shut_down(self) -> bool:
+        """True from the end of the shutdown checkpoint, while some processes may still run."""
+        return self.clean or self.clean_standby
 
 
 def read_control(stored: bytes) -> ControlFile:
@@ -39,7 +47,8 @@ def read_control(stored: bytes) -> ControlFile:
     if len(stored) < _CONTROL.size:
         raise ValueError("pg_control is truncated")
     data, _, _, state, _, checkpoint, redo, timeline = _CONTROL.unpack_from(stored)
-    return ControlFile(str(data), timeline, checkpoint, state == _SHUT_DOWN, redo)
+    clean, clean_standby = state == _SHUT_DOWN, state == _SHUT_DOWN_IN_RECOVERY
+    return ControlFile(str(data), timeline, checkpoint, clean, redo, clean_standby)
 
 
 def lsn(text: str) -> int:

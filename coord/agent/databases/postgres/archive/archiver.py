@@ -3,20 +3,16 @@
 import asyncio
 import logging
 import os
-import re
 import signal
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from coord.agent.databases.postgres.server.local import Server, postmaster_pid
+from coord.agent.databases.postgres.server.processes import ARCHIVER, WAL_SENDER, children
 from coord.errors import StorageError
-from coord.system.process import process_stat
 
 log = logging.getLogger("coord.agent")
 
-ARCHIVER: Final = re.compile(rb"postgres: (.*: )?archiver *(last was |archiving |failed on |\0|$)")
-WAL_SENDER: Final = re.compile(rb"postgres: (.*: )?walsender ")
 POLL_S: Final = 0.1
 FINISH_S: Final = 1.0
 """For this long after the shutdown checkpoint, the archiver may begin further files."""
@@ -44,8 +40,8 @@ async def limit_shutdown(server: Server, *, failing: bool) -> None:
     if postmaster_pid(server.data) == postmaster:
         _signal(server, signal.SIGTERM)  # It finishes the current file.
         await asyncio.sleep(ABORT_S)
-    while postmaster_pid(server.data) == postmaster and _children(postmaster, ARCHIVER):
-        if not _children(postmaster, WAL_SENDER):  # The standbys have all WAL.
+    while postmaster_pid(server.data) == postmaster and children(postmaster, ARCHIVER):
+        if not children(postmaster, WAL_SENDER):  # The standbys have all WAL.
             log.warning("archiving delays the shutdown; leaving it to the next primary")
             server.signal(signal.SIGQUIT)
             return
@@ -53,16 +49,6 @@ async def limit_shutdown(server: Server, *, failing: bool) -> None:
 
 
 def _signal(server: Server, number: signal.Signals) -> None:
-    for pid in _children(postmaster_pid(server.data), ARCHIVER):
+    for pid in children(postmaster_pid(server.data), ARCHIVER):
         with suppress(OSError):
             os.kill(pid, number)
-
-
-def _children(postmaster: int, title: re.Pattern[bytes]) -> list[int]:
-    found = []
-    for process in Path("/proc").glob("[0-9]*") if postmaster > 0 else ():
-        with suppress(OSError, IndexError):
-            child = process_stat(process.name).parent == postmaster
-            if child and title.match((process / "cmdline").read_bytes()):
-                found.append(int(process.name))
-    return found

@@ -1,14 +1,21 @@
 """PostgreSQL-specific promotion checks, and the inputs to the shared lineage rules."""
 
-from contextlib import closing
+import asyncio
+from collections.abc import Iterable
+from contextlib import closing, suppress
 
 from coord.agent.databases.lineage.group_record import GroupState
 from coord.agent.databases.postgres.monitor import Context
 from coord.agent.databases.postgres.server.local import Server
 from coord.agent.databases.postgres.server.session import SqlSession
-from coord.agent.databases.postgres.server.state import read_final_state, read_identifier
+from coord.agent.databases.postgres.server.state import (
+    read_final_state,
+    read_identifier,
+    read_state,
+)
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.storage.flags import Flag
+from coord.errors import CoordError
 
 
 def is_approved_upgrade(server: Server, group_state: GroupState) -> bool:
@@ -74,3 +81,25 @@ async def read_peer(context: Context, address: str) -> History | None:
         if last_primary and context.lineage.addresses.get(last_primary) != address:
             return None  # Promoted by hand: its timeline is newer, but not the group's.
     return state.stored
+
+
+async def any_has_checkpoint(context: Context, addresses: Iterable[str]) -> bool:
+    """Whether one of these standbys has stored this server's last checkpoint. Returns at the first
+    that has."""
+    checkpoint = context.server.require_control().checkpoint
+
+    async def has_it(address: str) -> bool:
+        with suppress(CoordError), closing(SqlSession(context.server, address)) as session:
+            state = await read_state(session)
+            return state.in_recovery and state.stored_lsn > checkpoint
+        return False
+
+    reads = [asyncio.create_task(has_it(address)) for address in addresses]
+    try:
+        for answer in asyncio.as_completed(reads):
+            if await answer:
+                return True
+        return False
+    finally:
+        for task in reads:
+            task.cancel()

@@ -13,7 +13,7 @@ from coord.agent.databases.postgres.archive.foreign import foreign_timeline
 from coord.agent.databases.postgres.config.binaries import data_version
 from coord.agent.databases.postgres.config.parameters import SLOT_SYNC_VERSION
 from coord.agent.databases.postgres.monitor import Context, Monitor
-from coord.agent.databases.postgres.replication import external, slots, verify
+from coord.agent.databases.postgres.replication import eligibility, external, slots, verify
 from coord.agent.databases.postgres.replication.commit_waits import (
     END_OF_RECORD,
     PostgresCancellations,
@@ -56,6 +56,8 @@ ARCHIVE_CYCLE_S: Final = 10.0
 FAST_CYCLE_S: Final = 0.05
 FAST_MS: Final = 10_000
 """For this long after the start, cycles are short while commits wait for a missing standby."""
+RELEASE_S: Final = 2.0
+"""The limit for one attempt to do without a silent standby in a shutdown."""
 WAL_PAGE: Final = 8192
 STANDBYS: Final = """
 SELECT application_name, (flush_lsn - '0/0')::bigint, sync_state
@@ -111,6 +113,10 @@ class PrimaryMonitor(Monitor):
         """Those that had a session then."""
         self._probed: set[str] = set()
         """The members without a session for which `_probe_lost` has written WAL."""
+        self._senders: dict[int, str] = {}
+        """The slot of each WAL sender that has one, by process id, as last read."""
+        self._is_demoted = False
+        """The server is about to stop, and another member will take over."""
         self._warnings: dict[Code, str] = {}
         """The last text for each code; empty if that warning does not apply."""
         self._roles_due = True
@@ -254,7 +260,7 @@ class PrimaryMonitor(Monitor):
 
     async def start(self, *, promoted: bool = False) -> None:
         """Starts monitoring. Call it once the server accepts writes."""
-        self._accepts_writes = True
+        self._accepts_writes, self._is_demoted = True, False
         self._has_standby_defaults |= promoted
         self._warn(
             ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)
@@ -277,8 +283,50 @@ class PrimaryMonitor(Monitor):
 
     def expect_shutdown(self) -> None:
         """That ends the waiting commits too, but reports no success."""
+        self._is_demoted = True
         if self._cancellations:
             self._cancellations.cancel()
+
+    async def note_senders(self) -> None:
+        """For `needed_senders`. No query is possible during a shutdown."""
+        with suppress(CoordError):
+            self._set_senders(await slots.read_slots(self._session))
+
+    def _set_senders(self, found: dict[str, slots.ReplicationSlot]) -> None:
+        self._senders = {slot.pid: name for name, slot in found.items() if slot.pid}
+
+    async def needed_senders(self, silent: Set[int]) -> set[int]:
+        """Those of these WAL senders that a shutdown must wait for, because their standby may
+        become the successor. Every other member gets the rest of the WAL from that."""
+        members = {pid: self._member_of(self._senders.get(pid, "")) for pid in silent}
+        needed = set(members.values()) & set(self._sync.promotable)
+        if needed and self._is_demoted:
+            with suppress(CoordError, TimeoutError):
+                async with asyncio.timeout(scaled(RELEASE_S)):
+                    needed -= await self._release(needed)
+        return {pid for pid, member in members.items() if member in needed}
+
+    async def _release(self, silent: set[str]) -> set[str]:
+        """Returns those of these promotable standbys that need not get the last WAL. They are taken
+        off the list first, except with a quorum, whose successor fetches what it lacks."""
+        context, sync = self._context, self._sync
+        members = await context.group_record.client.members(context.identity.group)
+        released = silent - {one.member for one in members if one.switchover_target}
+        others = [
+            one.address
+            for one in members
+            if one.member in sync.promotable[1:]
+            and one.member not in silent
+            and one.state == "live"
+            and not (one.nofailover or one.drained or one.health == "failed")
+        ]
+        if not released or not await eligibility.any_has_checkpoint(context, others):
+            return set()
+        self.stop()  # A cycle must not change the list meanwhile.
+        while not sync.slack and released & set(sync.promotable):
+            sync.tried(step := sync.without(released))
+            await self._set_promotable(step)
+        return released
 
     async def _check_archive(self, timeline: int) -> None:
         with suppress(CoordError, OSError):
@@ -396,10 +444,8 @@ class PrimaryMonitor(Monitor):
                 return
             sync.tried(step)
             match step:
-                case SetPromotable(members):
-                    await self._context.lineage.refresh(promotable=members, slack=step.slack)
-                    sync.done(step)
-                    self._log_promotable()
+                case SetPromotable():
+                    await self._set_promotable(step)
                     if (
                         self._synchronous_mode == SynchronousMode.OFF
                         and self._server.runtime_options
@@ -411,6 +457,11 @@ class PrimaryMonitor(Monitor):
                     quorum = f"any {len(members) - step.slack} of " if step.slack else ""
                     log.info("synchronous standbys: %s%s", quorum, ", ".join(members) or "none")
                     now = clock.node_ms()
+
+    async def _set_promotable(self, step: SetPromotable) -> None:
+        await self._context.lineage.refresh(promotable=step.members, slack=step.slack)
+        self._sync.done(step)
+        self._log_promotable()
 
     async def _record(self, state: ServerState, streaming: dict[str, int]) -> None:
         flushed = sorted(streaming.get(one, 0) for one in self._sync.awaited)
@@ -441,6 +492,7 @@ class PrimaryMonitor(Monitor):
         await self._read_members()
         await self._probe_lost()
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)
+        self._set_senders(found)
         version = data_version(self._server.data) or 0
         self._warn(
             ReplicationCode.LOGICAL_SLOTS_AT_RISK, slots.logical_slot_warning(found, version)

@@ -16,7 +16,7 @@ MEMBER_SLOT: Final = re.compile(r"coord_\w+_[0-9a-f]{8}")
 SLOTS: Final = """
 SELECT slot_name, slot_type = 'logical', active, (restart_lsn - '0/0')::bigint,
     coalesce(wal_status = 'lost', false), xmin IS NOT NULL OR catalog_xmin IS NOT NULL,
-    to_jsonb(slot) @> '{"failover": true}', to_jsonb(slot) @> '{"synced": true}'
+    to_jsonb(slot) @> '{"failover": true}', to_jsonb(slot) @> '{"synced": true}', active_pid
 FROM pg_replication_slots slot WHERE NOT temporary"""
 CREATE: Final = "SELECT pg_create_physical_replication_slot(%s, %s)"
 DROP: Final = "SELECT pg_drop_replication_slot(%s)"
@@ -31,6 +31,8 @@ class ReplicationSlot(NamedTuple):
     holds_xmin: bool
     failover: bool
     synced: bool
+    pid: int | None = None
+    """The process that uses it."""
 
 
 async def read_slots(session: SqlSession) -> dict[str, ReplicationSlot]:

@@ -85,11 +85,15 @@ def postmaster_pid(data: Path) -> int:
     return 0
 
 
-def is_ready(data: Path) -> bool:
-    """The eighth line of the file is the server's status, which is never translated."""
+def server_status(data: Path) -> str:
+    """The eighth line of the file, which is never translated; empty if there is none."""
     with suppress(FileNotFoundError, IndexError):
-        return (data / PID_FILE).read_bytes().split(b"\n")[7].strip() == b"ready"
-    return False
+        return (data / PID_FILE).read_bytes().split(b"\n")[7].strip().decode(errors="replace")
+    return ""
+
+
+def is_ready(data: Path) -> bool:
+    return server_status(data) == "ready"
 
 
 def startup_problems(settings: Postgres) -> list[str]:

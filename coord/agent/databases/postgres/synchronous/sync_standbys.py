@@ -155,6 +155,12 @@ class SyncStandbys:
         """Whether the step takes standbys off the list, and can wait without risking a commit."""
         return not self._bypassed and bool(set(self.promotable) - set(step.members))
 
+    def without(self, members: Collection[str]) -> SetPromotable:
+        """The step that takes these standbys off the list, or the one that must precede it. Only
+        for a list without slack."""
+        kept = tuple(one for one in self.promotable if one not in members)
+        return self._pending or SetPromotable(kept)
+
     def tried(self, step: Step) -> None:
         if isinstance(step, SetPromotable):
             self._pending = step

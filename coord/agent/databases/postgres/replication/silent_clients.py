@@ -1,0 +1,165 @@
+"""Ends the WAL senders of silent clients during a shutdown, which waits for every sender.
+
+The server accepts no session by then, so this goes by its processes and their connections. A
+healthy client is silent too while its sender has nothing for it, so silence counts only while the
+sender waits for the client:
+
+    it has written data that the client does not take,
+    it polls for the confirmation of a logical client, which precedes the shutdown checkpoint, or
+    that checkpoint is written, and each sender waits for its confirmation.
+"""
+
+import asyncio
+import logging
+import os
+import re
+import signal
+from collections.abc import Awaitable, Callable, Set
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from coord.agent.databases.postgres.server.local import Server, postmaster_pid, server_status
+from coord.agent.databases.postgres.server.processes import WAL_SENDER, children
+from coord.agent.databases.sessions.socket_queues import Flow, tcp_flows, unix_queued
+from coord.errors import StorageError
+from coord.interfaces import Clock, NodeMs
+from coord.system.process import process_stat
+from coord.system.timeouts import scaled
+
+log = logging.getLogger("coord.agent")
+
+SILENT_MS: Final = 2000
+POLLING_CPU_MS: Final = 500
+"""A sender that computes for this long, without output or a further file, is polling. Decoding one
+WAL segment takes less."""
+IDLE_S: Final = 1.0
+"""How often to look for a shutdown that nobody has announced."""
+POLL_S: Final = 0.1
+CLIENT_PORT: Final = re.compile(rb"\((\d+)\)")
+"""In the title of a sender, unless its client uses a Unix socket."""
+WAKEUPS: Final = re.compile(rb"\nvoluntary_ctxt_switches:\s*(\d+)")
+
+
+class Sender(NamedTuple):
+    """What is seen of a WAL sender at one moment."""
+
+    flow: Flow
+    cpu_ms: int = 0
+    files: frozenset[str] = frozenset()
+    """Its open files. Empty if they may not be read."""
+    waits_for_disk: bool = False
+
+
+@dataclass(slots=True)
+class Silence:
+    """Since when a sender and its client have made no progress. No I/O."""
+
+    since_ms: NodeMs
+    sender: Sender
+    """As of that time, but with all files that it has had open."""
+    checkpointed: bool
+    """Whether the shutdown checkpoint was written by then."""
+
+    def is_too_long(self, now: NodeMs, sender: Sender, *, checkpointed: bool) -> bool:
+        """Takes the next observation."""
+        before = self.sender
+        works = sender.waits_for_disk or not sender.files <= before.files
+        if works or sender.flow != before.flow or checkpointed != self.checkpointed:
+            self.since_ms, self.checkpointed = now, checkpointed
+            self.sender = sender._replace(files=before.files | sender.files)
+            return False
+        polls = sender.cpu_ms - before.cpu_ms >= POLLING_CPU_MS
+        is_awaited = sender.flow.queued > 0 or polls or checkpointed
+        return is_awaited and now - self.since_ms >= scaled(SILENT_MS)
+
+
+class SilentClients:
+    """Watches the shutdowns of one server, in whichever role."""
+
+    def __init__(
+        self, server: Server, clock: Clock, needed: Callable[[Set[int]], Awaitable[Set[int]]]
+    ) -> None:
+        """`needed(silent)`: those of these senders that must not be ended, by process id."""
+        self._server = server
+        self._clock = clock
+        self._needed = needed
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self, *, expects_shutdown: bool = False) -> None:
+        """Replaces the previous watch."""
+        if self._task:
+            self._task.cancel()
+        self._task = asyncio.create_task(self._run(POLL_S if expects_shutdown else IDLE_S))
+
+    async def _run(self, interval_s: float) -> None:
+        reported = False
+        while True:
+            await asyncio.sleep(interval_s)
+            try:
+                await self._watch_shutdown()
+            except (OSError, StorageError) as error:
+                level, reported = logging.DEBUG if reported else logging.WARNING, True
+                log.log(level, "cannot tell whether a client delays the shutdown: %s", error)
+
+    async def _watch_shutdown(self) -> None:
+        silences: dict[int, Silence] = {}
+        ended: set[int] = set()
+        while server_status(self._server.data) == "stopping":
+            checkpointed = self._server.require_control().is_shut_down
+            senders, now = self._read_senders(), self._clock.node_ms()
+            if not senders:  # It accepts no further ones.
+                return
+            silent = set()
+            for pid, sender in senders.items():
+                silence = silences.setdefault(pid, Silence(now, sender, checkpointed))
+                if pid in ended:  # After the first signal, it may block in sending the error.
+                    _terminate(pid)
+                elif silence.is_too_long(now, sender, checkpointed=checkpointed):
+                    silent.add(pid)
+            ending = silent and silent - await self._needed(silent)
+            for pid in ending and ending & self._titles().keys():
+                log.warning("ending WAL sender %d, whose silent client delays the shutdown", pid)
+                _terminate(pid)
+                ended.add(pid)
+            await asyncio.sleep(POLL_S)
+
+    def _titles(self) -> dict[int, bytes]:
+        return children(postmaster_pid(self._server.data), WAL_SENDER)
+
+    def _read_senders(self) -> dict[int, Sender]:
+        senders, titles = {}, self._titles()
+        flows = tcp_flows(self._server.settings.port) if titles else {}
+        for pid, title in titles.items():
+            files = _open_files(pid)
+            with suppress(FileNotFoundError, ProcessLookupError):
+                port = CLIENT_PORT.search(title)
+                flow = flows.get(int(port[1])) if port else _unix_flow(pid, files)
+                stat = process_stat(pid)
+                cpu_ms = stat.cpu_ticks * 1000 // os.sysconf("SC_CLK_TCK")
+                if flow is not None:
+                    senders[pid] = Sender(flow, cpu_ms, files, stat.state == "D")
+        return senders
+
+
+def _unix_flow(pid: int, files: Set[str]) -> Flow | None:
+    """The kernel counts no bytes, and a sender refills the queue as soon as the client has read
+    it. That it woke up to do so stands in for the count."""
+    inodes = {int(name[8:-1]) for name in files if name.startswith("socket:[")}
+    wakeups = WAKEUPS.search(Path(f"/proc/{pid}/status").read_bytes())
+    return Flow(unix_queued(inodes), int(wakeups[1])) if inodes and wakeups else None
+
+
+def _open_files(pid: int) -> frozenset[str]:
+    names = set()
+    with suppress(OSError):
+        for descriptor in os.listdir(f"/proc/{pid}/fd"):
+            with suppress(FileNotFoundError):
+                names.add(os.readlink(f"/proc/{pid}/fd/{descriptor}"))
+    return frozenset(names)
+
+
+def _terminate(pid: int) -> None:
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGTERM)  # As pg_terminate_backend does.

@@ -1,0 +1,54 @@
+"""When the silence of a WAL client counts during a shutdown."""
+
+import os
+import socket
+
+import pytest
+
+from coord.agent.databases.postgres.replication.silent_clients import Sender, Silence
+from coord.agent.databases.sessions.socket_queues import Flow, tcp_flows, unix_queued
+from tools.polling import wait_for
+
+
+def silent_at(observe, checkpoint_ms=60_000):
+    silence = Silence(0, observe(0), checkpointed=False)
+    times = range(0, 20_000, 100)
+    late = (t for t in times if silence.is_too_long(t, observe(t), checkpointed=t >= checkpoint_ms))
+    return next(late, None)
+
+
+def test_a_client_with_nothing_to_answer_has_time_from_the_checkpoint_on():
+    assert silent_at(lambda _: Sender(Flow())) is None
+    assert silent_at(lambda _: Sender(Flow()), checkpoint_ms=7000) == 9000
+
+
+def test_a_client_is_awaited_for_as_long_as_it_reads_or_answers():
+    assert silent_at(lambda now: Sender(Flow(queued=99 - min(now, 9000) // 1500))) == 11_000
+    assert silent_at(lambda now: Sender(Flow(transferred=now // 1500)), 0) is None
+
+
+def test_a_sender_that_works_is_not_taken_for_one_that_polls():
+    def decoding(now):
+        return Sender(Flow(), cpu_ms=now, files=frozenset({str(min(now, 6000) // 1000)}))
+
+    assert silent_at(decoding) == 8000
+    assert silent_at(lambda _: Sender(Flow(), waits_for_disk=True), 0) is None
+
+
+@pytest.mark.parametrize("family", [socket.AF_INET, socket.AF_UNIX])
+def test_each_read_of_a_local_client_is_seen(tmp_path, family):
+    with socket.socket(family) as listener, socket.socket(family) as client:
+        listener.bind(str(tmp_path / "s") if family == socket.AF_UNIX else ("127.0.0.1", 0))
+        listener.listen()
+        client.connect(listener.getsockname())
+        with listener.accept()[0] as server:
+
+            def queued():
+                if family == socket.AF_UNIX:
+                    return unix_queued({os.fstat(server.fileno()).st_ino})
+                return tcp_flows(listener.getsockname()[1])[client.getsockname()[1]].queued
+
+            server.sendall(bytes(100))
+            wait_for(lambda: queued() == 100)
+            client.recv(30)
+            assert queued() == 70
