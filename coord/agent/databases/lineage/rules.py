@@ -91,7 +91,7 @@ class PromotionCandidate:
 
 class Unproven(History):
     """The history of a member that may have lost commits which it acknowledged: it did not sync
-    them, and has not caught up since its host booted."""
+    them before its host booted, or its relay log was damaged, and it has not caught up since."""
 
 
 Peers = Mapping[str, History | None]
@@ -185,7 +185,7 @@ def _unproven(me: PromotionCandidate, record: LineageRecord, holders: Peers) -> 
         return ""
     return (
         f"{record.primary} may have newer commits, because {', '.join(sorted(names))} restarted "
-        f"with an unsynced relay log; start {record.primary} with its current data"
+        f"with an unsynced or damaged relay log; start {record.primary} with its current data"
     )
 
 

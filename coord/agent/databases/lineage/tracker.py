@@ -180,7 +180,7 @@ class LineageTracker:
             self.marker.mark()
 
     def reset(self) -> None:
-        """Call before the data is replaced."""
+        """Call before the data is replaced, or when some of it is lost."""
         self.verified, self._target = False, None
         self.marker.clear()
 

@@ -156,6 +156,7 @@ class SemisyncDriver(ServerDriver):
         if role_context.term:
             self._cold_start = False
         await self._startup.run(role_context)
+        await unsynced.check_relay_log(self._context)
         await self._server.prepare(unsynced.before_start(self._context))
         self._server.remove(SAVED)
         self._start_server_tasks()

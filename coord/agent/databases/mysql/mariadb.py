@@ -11,6 +11,7 @@ import logging
 import re
 from typing import ClassVar, Final
 
+from coord.agent.databases.lineage import continuity
 from coord.agent.databases.mysql.config.options import quoted
 from coord.agent.databases.mysql.config.settings import Mariadb
 from coord.agent.databases.mysql.driver import SemisyncDriver
@@ -35,6 +36,7 @@ from coord.agent.databases.mysql.server.state import (
     with_status,
 )
 from coord.agent.databases.replication.history import History
+from coord.agent.databases.storage.flags import Flag
 from coord.agent.databases.storage.volumes import why_unwritable
 from coord.agent.drivers.hooks import HookDriver
 from coord.agent.process.guardian_client import Processes
@@ -196,8 +198,18 @@ class MariadbControl(ReplicationControl):
         )
         file, offset = status["Relay_Log_File"], int(status["Relay_Log_Pos"])
         index = self.server.relay_log_index()
+        rebooted = not continuity.unchanged(self.server.data)
+        unproven = rebooted and self.server.marked(Flag.UNSYNCED)
         try:
-            rest = await asyncio.to_thread(unapplied, index, file, offset, row["applied"] or "")
+            rest = await asyncio.to_thread(
+                unapplied,
+                index,
+                file,
+                offset,
+                row["applied"] or "",
+                rebooted=rebooted,
+                unproven=unproven,
+            )
         except StorageError:
             await self._seek(file, offset)  # Peers now see that no answer will come: see `read`.
             raise

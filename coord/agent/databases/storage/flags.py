@@ -60,8 +60,8 @@ class Flag(StrEnum):
     primary with `strict` clears it once it has listed them."""
     UNSYNCED = "coord.unsynced"
     """This MariaDB or MySQL server may have acknowledged commits that were not on its disk. It is
-    set before the server stops syncing its relay log, and cleared once it syncs again and has
-    caught up since its host booted."""
+    set before the server stops syncing its relay log, and when that is found damaged. It is cleared
+    once the server syncs, and has caught up since then and since its host booted."""
     INCOMPLETE = "coord.empty"
     """A MariaDB clone is unfinished. Only earlier releases set it, and the next clone clears it."""
     DIVERGED = "coord.astray"

@@ -54,6 +54,8 @@ def test_a_start_repairs_the_files_that_a_power_cut_has_outdated(tmp_path):
     source, position = tmp_path / "master.info", tmp_path / "relay-log.info"
     (tmp_path / Flag.BEHIND).touch()
     (tmp_path / "relay.index").write_text("./relay.8\n./relay.9\n")
+    for name in ("relay.8", "relay.9"):
+        (tmp_path / name).write_bytes(b"\xfebin")
     source.write_text("33\n")
     position.write_text("5\n./relay.7\n900\nbin.1\n800\n3600\n")
     replica_files.repair(mysql(tmp_path), {"relay-log": "relay"})
@@ -62,7 +64,9 @@ def test_a_start_repairs_the_files_that_a_power_cut_has_outdated(tmp_path):
 
     source.write_text("")
     replica_files.repair(mysql(tmp_path), {"relay-log": "relay"})
-    assert {file.name for file in tmp_path.iterdir()} == {"relay.index", Flag.BEHIND, Flag.UNSYNCED}
+    assert (tmp_path / Flag.UNSYNCED).exists()
+    assert not source.exists()
+    assert not position.exists()
 
 
 @pytest.mark.parametrize("rebooted", [True, False])

@@ -124,13 +124,12 @@ class Configuration:
             "log-bin": f"{base}-bin" if base else "coord-bin",
             "relay-log": f"{base}-relay-bin" if base else "coord-relay",
             "max-connect-errors": str(NEVER_BLOCK),
+            "max-relay-log-size": "64M",  # The agent reads the newest file before each start.
         }
         if not self._settings.config_file:
             options["skip-name-resolve"] = "ON"
             if self._mysql:
                 options["mysqlx"] = "OFF"
-        if not self._mysql:
-            options["max-relay-log-size"] = "64M"  # relay_logs.py reads them after a restart.
         if not (self._mysql and "slave-net-timeout" in self.given):  # MySQL's former name.
             options[f"{'replica' if self._mysql else 'slave'}-net-timeout"] = str(SILENT_SOURCE_S)
         # The other name of MariaDB's option, and the former one of MySQL's.

@@ -191,7 +191,7 @@ class StandbyMonitor:
             state, detail = ReplicationState.STARTING, "it is joining the primary"
         elif own.unproven and own.ack_enabled:
             state = ReplicationState.STARTING
-            detail = "it has restarted with an unsynced relay log, and has not caught up yet"
+            detail = "it has restarted with an unsynced or damaged relay log, and has not caught up"
         elif self._lag_ms and self._blocked:
             detail = "a lock on this standby blocks replay; see SHOW PROCESSLIST"
         streaming = state is ReplicationState.STREAMING

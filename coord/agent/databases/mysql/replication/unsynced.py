@@ -1,8 +1,9 @@
 """Tells the other members when this standby may have lost commits that it acknowledged.
 
 Without `sync_relay_log`, a standby acknowledges what is only in its host's memory. After a reboot
-it is therefore unproven until it has caught up. Its server says so from its first connection on,
-so that a successor learns it together with the position, whatever its own settings are.
+it is therefore unproven until it has caught up. So is a standby whose relay log is found damaged.
+Its server says so from its first connection on, so that a successor learns it together with the
+position, whatever its own settings are.
 """
 
 import asyncio
@@ -10,6 +11,7 @@ import logging
 from contextlib import suppress
 from pathlib import Path
 
+from coord.agent.databases.lineage import continuity
 from coord.agent.databases.mysql.replication.context import Context
 from coord.agent.databases.mysql.server.state import UNPROVEN, ServerState
 from coord.agent.databases.settings import SynchronousMode
@@ -18,6 +20,17 @@ from coord.errors import StorageError
 from coord.system.files import sync_path
 
 log = logging.getLogger("coord.agent")
+
+
+async def check_relay_log(context: Context) -> None:
+    """Makes a standby with a damaged relay log unproven. Call it before `before_start`."""
+    server = context.server
+    if not server.marked(Flag.BEHIND):
+        return
+    if damage := await server.relay_log_damage(rebooted=not continuity.unchanged(server.data)):
+        log.warning("%s; it may lack acknowledged commits until it has caught up", damage)
+        server.mark(Flag.UNSYNCED)
+        context.tracker.reset()
 
 
 def before_start(context: Context) -> str:

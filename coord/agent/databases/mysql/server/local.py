@@ -11,11 +11,12 @@ from typing import ClassVar
 
 from coord.agent.databases.mysql.config.accounts import replication_credentials
 from coord.agent.databases.mysql.config.configuration import NAME, NEVER_MS, PID_FILE, Configuration
-from coord.agent.databases.mysql.config.layout import log_index, written_directories
+from coord.agent.databases.mysql.config.layout import log_base, log_index, written_directories
 from coord.agent.databases.mysql.config.options import Options, is_on, quoted, read_option_file
 from coord.agent.databases.mysql.config.settings import ServerSettings
 from coord.agent.databases.mysql.server.connections import QUERY_TIMEOUT_S, Connections, Row
 from coord.agent.databases.mysql.server.provisioning import Provisioner
+from coord.agent.databases.mysql.server.relay_log_damage import find_damage
 from coord.agent.databases.mysql.server.reload import Reloader
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectory
@@ -93,6 +94,13 @@ class Server:
     def relay_log_index(self) -> Path:
         with self._file_errors():
             return log_index(self.data, self._reloader.applied().options, "relay-log")
+
+    async def relay_log_damage(self, *, rebooted: bool) -> str:
+        """See `find_damage`. Valid after `prepare`."""
+        with self._file_errors():
+            base = log_base(self.data, self._reloader.applied().options, "relay-log")
+            index = self.relay_log_index()
+            return await asyncio.to_thread(find_damage, self.data, index, base, rebooted=rebooted)
 
     def directories(self) -> Iterator[Path]:
         """Yield the directories that the server writes to, or will once it is started."""

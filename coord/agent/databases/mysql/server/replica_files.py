@@ -4,7 +4,7 @@ The server syncs neither master.info, which names its source, nor relay-log.info
 position. If it cannot use one of them, it ignores its relay log and refuses CHANGE MASTER.
 """
 
-from contextlib import suppress
+import logging
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
@@ -13,10 +13,12 @@ from coord.agent.databases.lineage import continuity
 from coord.agent.databases.mysql.config.layout import MAGIC, log_index
 from coord.agent.databases.mysql.config.options import Options, is_on
 from coord.agent.databases.mysql.config.settings import ServerSettings
-from coord.agent.databases.mysql.server.relay_logs import FIRST_EVENT
+from coord.agent.databases.mysql.server.log_events import FIRST_EVENT, listed_files
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.flags import Flag
 from coord.system.files import sync_path
+
+log = logging.getLogger("coord.agent")
 
 POSITION_LINES: Final = 6
 """A count, the relay log's file and offset, those of the source, and the delay."""
@@ -34,11 +36,13 @@ def sync(data: Path, options: Options) -> None:
         sync_path(path.parent)
 
 
-def _lacks_header(path: Path) -> bool:
-    """Whether the server cannot open this relay log, and would then refuse CHANGE MASTER."""
-    with suppress(FileNotFoundError), path.open("rb") as file:
-        return file.read(len(MAGIC)) != MAGIC
-    return False
+def _has_header(path: Path) -> bool:
+    """Whether the server can open this relay log. Otherwise it would refuse CHANGE MASTER."""
+    try:
+        with path.open("rb") as file:
+            return file.read(len(MAGIC)) == MAGIC
+    except (FileNotFoundError, ValueError):  # The latter for zeros in the index.
+        return False
 
 
 def repair(settings: ServerSettings, options: Options) -> None:
@@ -51,19 +55,23 @@ def repair(settings: ServerSettings, options: Options) -> None:
         files.remove(position)
         files.remove(source)
     index = log_index(data, options, "relay-log")
-    listed = index.read_text().splitlines() if index.exists() else []
-    names = list(takewhile(lambda name: not _lacks_header(data / name), listed))
-    # What follows a gap must not be applied. The flag has an effect only after a reboot.
+    listed = listed_files(index) if index.exists() else []
+    is_adopted = not (data / Flag.BEHIND).exists()  # It keeps its position, and may lack old files.
+    if is_adopted:
+        listed = [name for name in listed if (data / name).exists()]
+    names = list(takewhile(lambda name: _has_header(data / name), listed))
+    # What follows a gap must not be applied. Without a reboot, `check_relay_log` must act first.
     if names != listed and not continuity.unchanged(data):
+        log.warning("its relay log is damaged, and is given up from %r on", listed[len(names)])
         files.write(data / Flag.UNSYNCED, "", settings)
         files.remove(position)
         files.write(index, "".join(f"{name}\n" for name in names), settings)
     if not position.exists():
         return
     lines = position.read_text(errors="surrogateescape").splitlines()
-    if len(lines) < POSITION_LINES:
+    if len(lines) < POSITION_LINES or not (names or is_adopted):
         files.remove(position)  # The server then begins with the first file.
-    elif names and (data / Flag.BEHIND).exists():  # An adopted replica keeps its position.
+    elif not is_adopted:
         keeps_applied = not is_on(options.get("relay-log-purge", "ON")) and lines[1] in names
         lines[1:3] = lines[1] if keeps_applied else names[0], str(FIRST_EVENT)
         files.write(position, "".join(f"{line}\n" for line in lines), settings)

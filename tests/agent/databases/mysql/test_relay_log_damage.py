@@ -1,0 +1,121 @@
+"""Which unreadable parts of a relay log are its torn end, and which are damage."""
+
+import struct
+import zlib
+
+import pytest
+
+from coord.agent.databases.mysql.server.relay_log_damage import find_damage
+from coord.agent.databases.mysql.server.relay_logs import unapplied
+from coord.errors import StorageError
+
+
+def event(kind, body):
+    content = struct.pack("<IBIIIH", 7, kind, 1, 19 + len(body) + 4, 0, 0) + body
+    return content + struct.pack("<I", zlib.crc32(content))
+
+
+def transaction(number):
+    begin = event(162, struct.pack("<QIB", number, 0, 0))
+    return begin + event(23, b"row " * 100) + event(16, b"x" * 8)
+
+
+NEW = b"\xfebin" + event(15, b"f" * 228 + b"\1")
+LOG = NEW + b"".join(map(transaction, (1, 2, 3)))
+SECOND = len(NEW + transaction(1))
+NEXT = transaction(4)
+
+
+def changed(offset, content):
+    return LOG[:offset] + content + LOG[offset + len(content) :]
+
+
+@pytest.fixture
+def write(tmp_path):
+    def write(*files):
+        """None: the file is listed, but missing."""
+        names = [f"relay.{number:06}" for number in range(1, len(files) + 1)]
+        for name, content in zip(names, files, strict=True):
+            if content is not None:
+                (tmp_path / name).write_bytes(content)
+        (tmp_path / "relay.index").write_text("".join(f"./{name}\n" for name in names))
+        return tmp_path / "relay.index"
+
+    return write
+
+
+def last(index, offset=4, **options):
+    return unapplied(index, "relay.000001", offset, "0-1-0", **options).last
+
+
+def damage(index, *, rebooted=True):
+    return find_damage(index.parent, index, index.with_suffix(""), rebooted=rebooted)
+
+
+TORN = {
+    "nothing": b"",
+    "in a header": NEXT[:10],
+    "in an event": NEXT[:100],
+    "between events": NEXT[:-31],
+    "in the commit": NEXT[:-1],
+    "zeros": bytes(4096),
+    "a header with zeros": NEXT[:8] + bytes(4096),
+    "an event with zeros": NEXT[:-8] + bytes(8),
+    "an event with a hole": NEXT[:100] + bytes(200) + NEXT[300:-31],
+}
+
+
+@pytest.mark.parametrize("end", TORN)
+@pytest.mark.parametrize("later", [(), (NEW, NEW), (NEW[:50],)], ids=["", "restarts", "new file"])
+def test_a_torn_end_is_no_damage(write, end, later):
+    index = write(LOG + TORN[end], *later)
+    assert (last(index), damage(index)) == ("0-1-3", "")
+
+
+DAMAGED = {
+    "header": [changed(0, bytes(512))],
+    "all but the magic number": [LOG[:4].ljust(len(LOG), b"\0")],
+    "empty": [b""],
+    "missing": [None],
+    "zeros": [changed(SECOND, bytes(512))],
+    "zeros up to the last bytes": [changed(SECOND, bytes(len(LOG) - SECOND - 5))],
+    "ones up to the last bytes": [changed(SECOND, b"\xff" * (len(LOG) - SECOND - 5))],
+    "length": [changed(SECOND + 11, b"\1")],
+    "sequence number": [changed(SECOND + 19, b"\0")],
+    "row": [changed(len(LOG) - 50, b"?")],
+    "before a restart": [changed(SECOND, bytes(512)), NEW],
+    "earlier header": [changed(0, bytes(4)), NEW + NEXT],
+    "earlier file missing": [None, NEW + NEXT],
+}
+
+
+@pytest.mark.parametrize("files", DAMAGED)
+def test_damage_is_found_before_the_start_and_in_the_replay(write, files):
+    index = write(*DAMAGED[files])
+    assert "damaged in relay.000001" in damage(index)
+    with pytest.raises(StorageError, match="damaged"):
+        last(index)
+
+
+def test_what_follows_a_gap_is_never_applied(write):
+    index = write(LOG[:-50], NEW, NEW + NEXT)
+    with pytest.raises(StorageError, match="damaged"):
+        last(index)
+    assert last(index, unproven=True) == "0-1-2"
+
+
+def test_only_a_power_cut_leaves_a_last_event_with_wrong_bytes(write):
+    index = write(LOG[:-8] + bytes(8))
+    assert damage(index, rebooted=False)
+    assert not damage(index, rebooted=True)
+
+
+def test_the_replay_skips_damage_before_its_position(write):
+    assert last(write(changed(SECOND - 100, bytes(100))), SECOND) == "0-1-3"
+
+
+@pytest.mark.parametrize(("newest", "is_damage"), [(NEW + NEXT, True), (NEW, False), (b"", False)])
+def test_an_index_may_lack_only_a_file_without_transactions(write, newest, is_damage):
+    index = write(LOG, newest)
+    index.write_text("./relay.000001\n")
+    assert bool(damage(index)) == is_damage

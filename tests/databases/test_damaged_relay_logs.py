@@ -1,0 +1,110 @@
+"""A damaged relay log may have had an acknowledged commit. A torn end has not."""
+
+import os
+import signal
+
+import pytest
+
+from coord.agent.databases.storage.flags import Flag
+from tools.harness.databases import Host, wait_for
+
+pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["mariadb", "mysql"])]
+
+ROWS = 10
+SECTOR = 512
+NOTICED = ("relay log is damaged", "index of its relay log", "replaces its relay log")
+
+
+def lose_primary(make_cluster, *, rotate=False, crash=True):
+    """Only db-b's relay log has the commits. Returns the cluster and the file with the first."""
+    cluster = make_cluster(synchronous="strict", lease="10s", max_failovers=0)
+    a, b, c = cluster.hosts
+    cluster.bootstrap(a, b, c)
+    wait_for(lambda: all((host.data / Flag.VERIFIED).exists() for host in (b, c)))
+    wait_for(lambda: len(cluster.promotable()) == 3)
+    agent = a.status()["agent"]
+    c.sql("STOP REPLICA IO_THREAD")
+    b.sql("STOP REPLICA SQL_THREAD")
+    file = b.data / index(b).read_text().split()[-1]
+    os.kill(agent, signal.SIGSTOP)  # The lineage must not learn of them.
+    a.insert(ROWS - 1)
+    if rotate:
+        b.sql("FLUSH LOCAL RELAY LOGS")
+    a.insert()
+    cluster.crash(a, *[b] * crash)
+    return cluster, file
+
+
+def index(host):
+    return host.data / "coord-relay.index"
+
+
+def overwrite(file, offset, content=bytes(SECTOR)):
+    with file.open("r+b") as opened:
+        opened.seek(offset, os.SEEK_SET if offset >= 0 else os.SEEK_END)
+        opened.write(content)
+
+
+DAMAGE = {
+    "middle": lambda file: overwrite(file, -3 * SECTOR),
+    "header": lambda file: overwrite(file, 0),
+    "end": lambda file: overwrite(file, -10, bytes(10)),
+    "earlier middle": lambda file: overwrite(file, -3 * SECTOR),
+    "earlier end": lambda file: os.truncate(file, file.stat().st_size - SECTOR),
+    "earlier header": lambda file: overwrite(file, 0),
+    "earlier missing": lambda file: file.unlink(),
+    "missing": lambda file: file.unlink(),
+    "empty index": lambda file: file.with_suffix(".index").write_text(""),
+    "zeros in the index": lambda file: overwrite(file.with_suffix(".index"), 0, bytes(30)),
+}
+
+
+def assert_waits_for_the_primary(cluster):
+    a, b, c = cluster.hosts
+    wait_for(lambda: b.count() is not None)
+    wait_for(lambda: any(map(Host.writable, (b, c))) or any(one in b.log() for one in NOTICED))
+    with pytest.raises(AssertionError, match="not within"):
+        wait_for(lambda: any(map(Host.writable, (b, c))), timeout=12)
+    a.start()
+    primary = cluster.primary()
+    assert primary.count() == ROWS
+    for host in set(cluster.hosts) - {primary}:
+        cluster.wait_for_standby(host, primary)
+    assert b.log().count("copying the data") == 1
+    wait_for(lambda: not (b.data / Flag.UNSYNCED).exists())
+
+
+@pytest.mark.parametrize(
+    ("damage", "reboot"), [*((one, False) for one in DAMAGE), ("middle", True), ("header", True)]
+)
+def test_no_member_is_promoted_without_a_damaged_logs_commits(make_cluster, damage, reboot):
+    cluster, file = lose_primary(make_cluster, rotate=damage.startswith("earlier"))
+    b = cluster.b
+    DAMAGE[damage](file)
+    if reboot:
+        (b.data / Flag.VERIFIED).unlink()
+    b.start()
+    assert_waits_for_the_primary(cluster)
+    found = b.log().count("may lack acknowledged commits")
+    b.stop()
+    b.start()
+    wait_for(b.replicating)
+    assert b.log().count("may lack acknowledged commits") == found
+
+
+def test_a_running_standby_with_a_damaged_log_is_not_promoted(make_cluster):
+    cluster, file = lose_primary(make_cluster, crash=False)
+    DAMAGE["middle"](file)
+    cluster.b.sql("STOP REPLICA")
+    assert_waits_for_the_primary(cluster)
+
+
+@pytest.mark.parametrize("reboot", [False, True])
+def test_a_torn_end_prevents_no_promotion(make_cluster, reboot):
+    cluster, file = lose_primary(make_cluster)
+    content = file.read_bytes()
+    file.write_bytes(content + content[-31:-8] + bytes(8 * reboot))
+    if reboot:
+        (cluster.b.data / Flag.VERIFIED).unlink()
+    cluster.b.start()
+    assert cluster.primary().count() == ROWS
