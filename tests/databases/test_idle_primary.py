@@ -3,6 +3,7 @@
 import os
 import signal
 import time
+from contextlib import suppress
 
 import pytest
 
@@ -37,7 +38,8 @@ def start(make_cluster, synchronous="strict", **settings):
 def lose(host):
     """No connection is closed."""
     for pid in (host.process.pid, *descendants(host.process.pid)):
-        os.kill(pid, signal.SIGSTOP)
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGSTOP)
 
 
 def awaited(host):
