@@ -12,6 +12,12 @@ from coord.daemon.main import main as coordd
 HELP_WIDTH = 100
 REPEATED_OPTIONS = re.compile(r"\n\nGlobal options:(\n  .*)+")
 """Every subcommand of coordctl ends with this section. The page shows only the root's."""
+COMMON_HELP = re.compile(
+    r" +(Idempotency key: retries with the same ID apply once\.\s+Default:\s+random\."
+    r"|Validate the request without applying it\.)$",
+    re.MULTILINE,
+)
+"""That of `--request-id` and `--dry-run`, which the page's opening has."""
 
 
 def render() -> Iterator[str]:
@@ -26,6 +32,7 @@ def render() -> Iterator[str]:
 def _render_command(context: click.Context) -> Iterator[str]:
     command = context.command
     text = REPEATED_OPTIONS.sub("", click.unstyle(command.get_help(context)))
+    text = COMMON_HELP.sub("", text)
     yield f"{'###' if context.parent else '##'} {context.command_path}\n"
     yield f"```text\n{text}\n```\n"
     if isinstance(command, click.Group):
