@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from coord.config.load import read_text
 from coord.deployment.connection_strings import find_target
-from coord.deployment.driver_settings import driver_settings
+from coord.deployment.driver_settings import postgres_url
 from coord.deployment.layout import ServicePaths
 from coord.deployment.model import Deployment, File, Host, Unit
 from coord.deployment.service_texts import APP_PASSWORD
@@ -23,8 +23,9 @@ def add_database_files(deployment: Deployment) -> Deployment:
     """Raises ConfigError."""
 
     def complete(host: Host, unit: Unit) -> Unit:
-        files = (_file(deployment, host, ServicePaths(unit.group), name) for name in unit.uses)
-        return replace(unit, files=(*unit.files, *files))
+        for name in unit.uses:
+            unit = _add_database(deployment, host, unit, name)
+        return unit
 
     hosts = (
         replace(host, units=tuple(complete(host, unit) for unit in host.units))
@@ -33,7 +34,8 @@ def add_database_files(deployment: Deployment) -> Deployment:
     return replace(deployment, hosts=tuple(hosts))
 
 
-def _file(deployment: Deployment, host: Host, paths: ServicePaths, name: str) -> File:
+def _add_database(deployment: Deployment, host: Host, unit: Unit, name: str) -> Unit:
+    paths = ServicePaths(unit.group)
     path = paths.database_file(name)
     if (target := find_target(deployment, name)) is None:
         raise ConfigError(
@@ -49,7 +51,7 @@ def _file(deployment: Deployment, host: Host, paths: ServicePaths, name: str) ->
         ordered = sorted(target.addresses, key=lambda address: address[0] != own)
         target = replace(target, addresses=ordered, virtual=None)
     if kind == "postgres":
-        url = driver_settings(kind, target)["psycopg"].text
+        url = postgres_url(target)
     elif target.has_standbys:
         raise ConfigError(
             f"{paths.name} needs {path}, but no address of {name} follows its primary: give {name} "
@@ -71,7 +73,25 @@ def _file(deployment: Deployment, host: Host, paths: ServicePaths, name: str) ->
     prefix = name.upper().replace("-", "_")
     variables = {"DATABASE_URL": url} | {f"{prefix}_{key}": one for key, one in values.items()}
     text = "".join(f"{variable}={_quoted(value)}\n" for variable, value in variables.items())
-    return File(path, text.encode(), 0o640, paths.user, "restart")
+    file = File(path, text.encode(), 0o640, paths.user, "restart")
+    depends_on_one = len(addresses) == 1 and not target.virtual and host not in agents
+    notes = [_describe_dependence(unit.group, name, [*agents])] if depends_on_one else []
+    return replace(unit, files=(*unit.files, file), notes=(*unit.notes, *notes))
+
+
+def _describe_dependence(service: str, database: str, hosts: list[Host]) -> str:
+    """For a program on none of the database's `hosts` that gets only the first one's address."""
+    first = hosts[0].name
+    if len(hosts) == 1:
+        return (
+            f"{service} cannot reach {database} while {first} is down, which is that database's "
+            f"only host; add hosts to {database}, with a router or a virtual IP"
+        )
+    return (
+        f"on a host without {database}, {service} gets only the address of the router on {first}, "
+        f"and cannot reach {database} while {first} is down; give {database} a virtual IP, or run "
+        f"{service} only on hosts of {database}, where it uses its own host's router"
+    )
 
 
 def _quoted(value: str) -> str:

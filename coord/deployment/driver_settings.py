@@ -94,6 +94,15 @@ def driver_settings(database: str, target: Target) -> dict[str, DriverSettings]:
     return {} if target.has_standbys else _for_mysql(database, target)
 
 
+def postgres_url(target: Target) -> str:
+    """The URL that libpq, Django's URL parsers and SQLAlchemy all accept. The latter two take
+    several hosts only in the query, whereas other parsers look for a single one before the path."""
+    drivers = _for_postgres(target)
+    if len(target.addresses) == 1:
+        return drivers["psycopg"].text
+    return drivers["sqlalchemy"].text.replace("+psycopg", "", 1)
+
+
 def _for_postgres(target: Target) -> dict[str, DriverSettings]:
     user, pooled = target.user, target.pooled
     tls = {"sslmode": "verify-full", "sslrootcert": target.ca} if target.ca else {}

@@ -11,6 +11,7 @@ from coord.config.tables import Table
 from coord.deployment.layout import (
     CLUSTER_FILE,
     DEPLOY_FILE,
+    HIDE_DRIVERS_KEY,
     HOST_NAME,
     HOST_NAME_RULE,
     ROUTER_KEYS,
@@ -43,6 +44,8 @@ class Service:
     version: str = ""
     requirements: bool = False
     """Whether a requirements.txt among its files is installed."""
+    hides_drivers: bool = False
+    """Whether that environment cannot import the agents' database drivers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,6 +126,7 @@ def _read_service(table: Table, known_hosts: dict[str, str]) -> Service:
         packages=table.texts("packages"),
         version=table.text("version"),
         requirements=table.flag("requirements", False),
+        hides_drivers=table.flag(HIDE_DRIVERS_KEY, False),
     )
     if not re.fullmatch(rf"|{UNPINNED}|[0-9]+(\.[0-9]+)?", service.version):
         table.error("version", f'must be a major version such as "17" or "11.8", or "{UNPINNED}"')

@@ -11,6 +11,8 @@ REPLACING_FILE: Final = ".replacing"
 CERTS: Final = "certs"
 AGENT_FILE: Final = "agent.toml"
 REQUIREMENTS_FILE: Final = "requirements.txt"
+HIDE_DRIVERS_KEY: Final = "hide_agent_drivers"
+"""A service's key in deploy.toml."""
 ROUTER_FILE: Final = "router.env"
 READ_ROUTER_FILE: Final = "read-router.env"
 ROUTER_KEYS: Final = {"router": ROUTER_FILE, "read_router": READ_ROUTER_FILE}
@@ -66,7 +68,8 @@ class ServicePaths:
 
     @property
     def environments(self) -> str:
-        """On a host: has a Python environment for each version of its requirements."""
+        """On a host: has a Python environment for each version of its requirements, and the script
+        `python`, which starts the current one."""
         return f"/opt/coord/services/{self.name}"
 
     def database_file(self, database: str) -> str:

@@ -1,5 +1,6 @@
 """What each host should have, according to a cluster's directory."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal
@@ -27,12 +28,16 @@ class PythonEnvironment:
     """A service's requirements.txt, installed."""
 
     folder: str
-    """On the host. Its name changes with `sources`."""
+    """On the host. Its name changes with `sources` and `hides_drivers`."""
     sources: tuple[tuple[str, bytes], ...] = field(repr=False)
     """The files that pip needs, by their path in the service's folder."""
     program: str
     """It must be on the service's PATH after the installation. Empty if it has a full path."""
     needs_sdk: bool
+    hides_drivers: bool
+    """Whether it cannot import the agents' database drivers from coord's installation."""
+    listed: frozenset[str]
+    """The normalized names of the packages that the requirements name."""
 
     @property
     def marker(self) -> str:
@@ -79,6 +84,8 @@ class Unit:
     environment: PythonEnvironment | None = None
     uses: tuple[str, ...] = ()
     """The databases whose address and password the program gets."""
+    notes: tuple[str, ...] = ()
+    """Risks that the directory shows, each with its remedy. They are the same text on all hosts."""
     options: tuple[str, ...] = field(default=(), repr=False)
     """A router's command line."""
     options_at: str = ""
@@ -97,6 +104,10 @@ class Host:
     """A destination for ssh: `[user@]host`, an alias, or `ssh://[user@]host[:port]`."""
     units: tuple[Unit, ...]
     """The node first, then agents, then routers."""
+
+
+def unit_notes(hosts: Iterable[Host]) -> list[str]:
+    return [*dict.fromkeys(note for host in hosts for unit in host.units for note in unit.notes)]
 
 
 @dataclass(frozen=True, slots=True)

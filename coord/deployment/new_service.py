@@ -30,7 +30,13 @@ from coord.deployment.layout import (
 )
 from coord.deployment.model import Deployment, Unit
 from coord.deployment.new_host import NewHost, parse_host
-from coord.deployment.removal import kept_secrets, last_removal, restore_files, restore_settings
+from coord.deployment.removal import (
+    kept_secrets,
+    last_removal,
+    restore_files,
+    restore_settings,
+    saw_agent_drivers,
+)
 from coord.deployment.service_texts import NewService
 from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
@@ -62,7 +68,12 @@ def add_service(
         for step in DatabaseTls(directory, listed).remaining_steps():
             step(edits)
         edits.append(directory / CLUSTER_FILE, texts.cluster_sections(service, hosts))
-        section = texts.deploy_section(service, hosts, requirements=_is_python(directory, service))
+        section = texts.deploy_section(
+            service,
+            hosts,
+            requirements=_is_python(directory, service),
+            hides_drivers=not (lacks_files and saw_agent_drivers(directory, service.name)),
+        )
         sections = [*(host.section for host in new_hosts), section]
         edits.append(directory / DEPLOY_FILE, "".join(sections))
         reused = (one for one in identities.reused(directory) if one.service == service.name)

@@ -47,6 +47,7 @@ SDK_KEYS = (
     ("agent", "host_clock"),
 )
 """The keys that an SDK program gets only at its start. It learns endpoints itself."""
+_DISCONNECTS = "this ends its callers' connections"
 
 
 class Action(IntEnum):
@@ -80,6 +81,8 @@ class Step:
     """Only the new CAs, once every certificate has changed."""
     enable: bool = False
     """Whether systemd has yet to be told to start it at boot."""
+    restarts_routers: bool = False
+    """Whether the action restarts a router that runs inside an agent."""
 
     @property
     def needed(self) -> bool:
@@ -139,8 +142,12 @@ class HostPlan:
                 remark = " (a primary switches over first)"
                 if step.action is Action.RECONFIGURE:
                     remark = f", and restart it if a changed setting needs that{remark}"
+            elif step.unit.kind == "router" and step.verb == "restart":
+                remark = f" (after the service's agents, one host at a time; {_DISCONNECTS})"
             if step.verb != "update":
                 yield f"{step.verb} {step.unit.name}{remark}"
+            if step.restarts_routers:
+                yield f"restart a router inside {step.unit.name} ({_DISCONNECTS})"
         yield from dict.fromkeys(
             f"remove a CA from {s.trust_last.path}" for s in self.steps if s.trust_last
         )
@@ -255,7 +262,26 @@ def _plan_unit(host: Host, unit: Unit, survey: Survey) -> Step:
             step.install_requirements = True
             needs.append(Action.RESTART)
     step.action = max([pending, *needs])
+    if unit.kind == "agent" and step.running:
+        kept = [] if step.action is Action.RESTART else _own_routers(_wanted_text(unit))
+        step.restarts_routers = any(router not in kept for router in _own_routers(old))
     return step
+
+
+def _own_routers(agent_file: str) -> list[tuple[object, ...]]:
+    """For each router in an agent's file, the settings that a reload changes only by a restart."""
+    try:
+        tables = tomllib.loads(agent_file).get("router", [])
+    except tomllib.TOMLDecodeError:
+        return []
+    return [
+        (
+            *map(table.get, ("listen", "group", "protocol", "to")),
+            "auth_file" in table or "pgbouncer_config" in table,
+        )
+        for table in (tables if isinstance(tables, list) else [tables])
+        if isinstance(table, dict)
+    ]
 
 
 def _plan_authorities(step: Step, survey: Survey) -> None:

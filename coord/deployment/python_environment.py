@@ -11,17 +11,27 @@ from hashlib import sha256
 from importlib.resources import files as package_files
 from typing import Final
 
-from coord.deployment.layout import REQUIREMENTS_FILE, ServicePaths
+from coord.deployment.layout import DEPLOY_FILE, HIDE_DRIVERS_KEY, REQUIREMENTS_FILE, ServicePaths
 from coord.deployment.model import File, PythonEnvironment
 
 SCRIPT: Final = "python_environment.sh"
+HIDING_MODULE: Final = "hidden_drivers.py"
 DROP_IN: Final = "coord-python.conf"
 SYSTEM_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _INCLUDE: Final = re.compile(r"(?m)^\s*(?:-[rc]|--requirement|--constraint)[\s=]*(\S+)")
+_PACKAGE_NAME: Final = re.compile(
+    r"(?m)^\s*(?:\S*/(?=\S+\.whl)(\w+)|(\w+)(?=-\S+\.whl)|(\w[\w.-]*))"
+)
+"""At the start of a requirement, or of a wheel's file name."""
+_OTHER_DRIVERS: Final = {
+    "psycopg": ("psycopg2", "psycopg2-binary", "psycopg2cffi", "asyncpg", "pg8000", "pygresql"),
+    "pymysql": ("mysqlclient", "mysql-connector-python", "mariadb", "asyncmy"),
+}
+"""By the agents' driver for the same database."""
 
 
 def describe(
-    paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool
+    paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool, hides_drivers: bool
 ) -> PythonEnvironment | None:
     """`files` are the service's own, by their path on the host. None without requirements."""
     contents = {path.removeprefix(f"{paths.etc}/"): file.content for path, file in files.items()}
@@ -35,19 +45,35 @@ def describe(
         if name in lists or any(one in (name, ".") or name.startswith(f"{one}/") for one in named)
     }
     sums = "".join(f"{name} {sha256(content).hexdigest()}\n" for name, content in sources.items())
+    sums += HIDE_DRIVERS_KEY * hides_drivers
     folder = f"{paths.environments}/{sha256(sums.encode()).hexdigest()[:16]}"
     # pip runs before the files are in their place, so it gets copies.
     for name in lists:
         sources[name] = sources[name].replace(
             f"{paths.etc}/".encode(), f"{folder}/source/".encode()
         )
+    names = ("".join(found) for text in lists.values() for found in _PACKAGE_NAME.findall(text))
+    listed = frozenset(re.sub(r"[-_.]+", "-", name).lower() for name in names)
     return PythonEnvironment(
         folder,
         tuple(sources.items()),
         program="" if "/" in program else program,
-        needs_sdk=sdk
-        or any(re.search(r"(?mi)^\s*coord(?![\w.-])", text) for text in lists.values()),
+        needs_sdk=sdk or "coord" in listed,
+        hides_drivers=hides_drivers,
+        listed=listed,
     )
+
+
+def driver_notes(environment: PythonEnvironment, service: str) -> Iterator[str]:
+    """A library that supports several drivers may prefer the agents' one, as Django does."""
+    for driver, others in _OTHER_DRIVERS.items():
+        own = [name for name in others if name in environment.listed]
+        if own and not environment.hides_drivers and driver not in environment.listed:
+            yield (
+                f"{service} lists {own[0]}, but its libraries may take {driver} instead, from a "
+                f"host's database agent; set {HIDE_DRIVERS_KEY} = true for it in {DEPLOY_FILE}, "
+                f"and list every driver that it imports"
+            )
 
 
 def path_variable(environment: PythonEnvironment) -> str:
@@ -65,6 +91,19 @@ def drop_in(environment: PythonEnvironment, unit: str) -> File:
     return File(f"/etc/systemd/system/{unit}.d/{DROP_IN}", content, 0o644, "root", "restart")
 
 
+def launcher(environment: PythonEnvironment, paths: ServicePaths) -> File:
+    """Runs the environment's Python from a path that never changes. Unlike a link, a file is
+    deployed and put back together with the drop-in."""
+    lines = (
+        "#!/bin/sh",
+        f"# The Python of the deployed version of {paths.name}.",
+        f"export {path_variable(environment)}",
+        f'exec {environment.folder}/bin/python3 "$@"',
+    )
+    content = "".join(f"{line}\n" for line in lines).encode()
+    return File(f"{paths.environments}/python", content, 0o755, "root")
+
+
 def installer(
     environment: PythonEnvironment, user: str, wheels: Mapping[str, bytes]
 ) -> tuple[list[str], dict[str, bytes]]:
@@ -72,7 +111,8 @@ def installer(
     command = ["bash", SCRIPT, environment.folder, user, environment.program]
     command.append("sdk" * environment.needs_sdk)
     files = {f"source/{name}": content for name, content in environment.sources}
-    files[SCRIPT] = (package_files("coord.deployment") / SCRIPT).read_bytes()
+    for name in (SCRIPT, *[HIDING_MODULE] * environment.hides_drivers):
+        files[name] = (package_files("coord.deployment") / name).read_bytes()
     return command, {**files, **wheels}
 
 

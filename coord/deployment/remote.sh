@@ -306,10 +306,11 @@ restore() {
   done
 }
 
-# The arguments are the folder with a service's Python environments, and the one to keep, if any.
+# The arguments are the folder with a service's Python environments, and the one to keep, if any. The
+# script that starts that one stays too.
 remove_environments() {
   [[ -d $1 ]] || return 0
-  find "$1" -mindepth 1 -maxdepth 1 ! -path "${2:-}" -exec rm -rf {} +
+  find "$1" -mindepth 1 -maxdepth 1 ${2:+-type d ! -path "$2"} -exec rm -rf {} +
   rmdir --ignore-fail-on-non-empty "$1"
 }
 

@@ -21,6 +21,7 @@ from coord.deployment.layout import (
     CLUSTER_FILE,
     DEPLOY_FILE,
     DROP_INS,
+    HIDE_DRIVERS_KEY,
     HOSTS,
     LAST_PRIMARY_FILE,
     ROUTER_KEYS,
@@ -63,12 +64,24 @@ def kept_secrets(directory: Path, name: str, kind: str, new: dict[str, str]) -> 
     return old
 
 
+def _former_section(kept: Path, name: str) -> dict[str, Any]:
+    """A removed service's keys in deploy.toml."""
+    services = tomllib.loads(read_text(kept / DEPLOY_FILE)).get("service", ())
+    return next((one for one in services if one["name"] == name), {})
+
+
+def saw_agent_drivers(directory: Path, name: str) -> bool:
+    """Whether a removed service could import the agents' drivers, so its files may need them."""
+    kept = last_removal(directory, name)
+    former = _former_section(kept, name) if kept else {}
+    return bool(former.get("requirements")) and not former.get(HIDE_DRIVERS_KEY)
+
+
 def restore_settings(edits: Edits, directory: Path, name: str, kind: str) -> None:
     """Gives a database that has `kept_secrets` the settings with which its data last ran."""
     kept = last_removal(directory, name)
     assert kept is not None
-    services = tomllib.loads(read_text(kept / DEPLOY_FILE)).get("service", ())
-    old = {key: one[key] for one in services if one["name"] == name for key in one}
+    old = _former_section(kept, name)
     with edits.document(directory / DEPLOY_FILE) as file:
         new = file["service"][-1]
         new.update({key: old[key] for key in ("version", "packages") if key in old})

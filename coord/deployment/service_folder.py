@@ -134,7 +134,9 @@ class ServiceFolder:
         if self._service.requirements and not database:
             credentials = self._paths.credentials.values()
             own = {path: file for path, file in files.items() if path not in credentials}
-            environment = python_environment.describe(self._paths, own, program, sdk=sdk)
+            environment = python_environment.describe(
+                self._paths, own, program, sdk=sdk, hides_drivers=self._service.hides_drivers
+            )
         if environment:
             drop_ins.append(python_environment.drop_in(environment, Unit("agent", name, ()).name))
         is_installed = comes_with_coord or (environment and environment.program)
@@ -154,6 +156,7 @@ class ServiceFolder:
                 *parts,
                 *(files.values() if database else self._program_files(source, member, files)),
                 *drop_ins,
+                *([python_environment.launcher(environment, self._paths)] if environment else []),
             ),
             group=name,
             member=member.member.id,
@@ -173,6 +176,7 @@ class ServiceFolder:
             runs_python=bool(environment) or _runs_python(member.program.command, files),
             environment=environment,
             uses=tuple(uses),
+            notes=tuple(python_environment.driver_notes(environment, name)) if environment else (),
         )
 
     def _used_databases(self, text: str, drop_ins: list[File], files: dict[str, File]) -> list[str]:

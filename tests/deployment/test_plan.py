@@ -87,6 +87,25 @@ def test_a_change_gets_the_least_that_puts_it_into_effect(shop, facts, file, old
     assert actions(shop, facts) == expected
 
 
+def test_the_plan_says_when_callers_of_a_router_lose_their_connections(shop, facts):
+    def restarts():
+        return [line for line in plan(shop, facts).describe("1") if "connections" in line]
+
+    own, inside = shop / "services/db/hosts/n1/agent.toml", '\n[router]\nlisten = "*:7000"\n'
+    own.write_text(f'{own.read_text()}{inside}protocol = "postgres"\n')
+    assert restarts() == []
+    facts["text"]["/etc/coord/agents/db.toml"] += f'{inside}protocol = "postgres"'
+    assert restarts() == []
+    facts["pending"][AGENT] = "RESTART"
+    (line,) = restarts()
+    assert line.startswith(f"restart a router inside {AGENT}")
+    del facts["pending"][AGENT]
+    edit(own, ":7000", ":7002")
+    assert restarts() == [line]
+    edit(shop / "services/db/hosts/n1/router.env", ":6432", ":6433")
+    assert restarts()[1].startswith(f"restart {ROUTER} (after the service's agents")
+
+
 def test_an_upgrade_restarts_only_the_node_and_reloads_unknown_agents_too(shop, facts):
     facts["host"]["package"] = "older postgres"
     facts["active"][other := "coord-agent@other.service"] = "active"

@@ -9,6 +9,7 @@ from base64 import urlsafe_b64encode
 from contextlib import closing
 from dataclasses import replace
 from hashlib import sha256
+from urllib.parse import urlsplit
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -18,9 +19,12 @@ from psycopg.conninfo import conninfo_to_dict
 import coord
 from coord.deployment.changes import HostChanges
 from coord.deployment.directory import load
+from coord.deployment.new_service import add_service
 from coord.deployment.package import Package
 from coord.deployment.plan import Action, plan_host
+from coord.deployment.removal import remove_service
 from coord.deployment.rollout.steps import Rollout
+from coord.deployment.service_texts import NewService
 from coord.deployment.ssh import Connection, HostError
 from coord.deployment.survey import Survey, take_survey
 from coord.deployment.systemd_files import read_environment
@@ -33,6 +37,8 @@ pytestmark = pytest.mark.slow
 PACKAGE = Package("1", "digest", "", {})
 FACTS = {"system": "debian 13", "systemd": "yes", "time": "0", "free": "9000"}
 FACTS |= {"python": "3.13", "machine": "x86_64"}
+ETC, LAUNCHER = "/etc/coord-web", "/opt/coord/services/web/python"
+HIDES = "hide_agent_drivers = true"
 USES_ORDERS = "[Service]\nEnvironmentFile=/etc/coord-web/databases/orders.env\n"
 
 
@@ -134,6 +140,7 @@ class Machine:
     def __init__(self, shop, hosts, connection):
         self.shop, self.hosts, self.connection = shop, hosts, connection
         versions = (("greet", 1, "coord"), ("greet", 2, ""), ("coord", 99, ""), ("grpc", 1, ""))
+        versions += (("pymysql", 9, ""),)
         self.wheels = {f"wheels/{n}-{v}-py3-none-any.whl": wheel(n, v, r) for n, v, r in versions}
 
     def install(self, requirements):
@@ -153,7 +160,17 @@ class Machine:
 
     def environments(self):
         folder = "/opt/coord/services/web"
-        return {f"{folder}/{one.name}" for one in self.hosts.path("n1", folder).iterdir()}
+        return {f"{folder}/{one.name}" for one in self.hosts.path("n1", folder).glob("*/")}
+
+    def drivers(self, step, *folders):
+        """The versions of psycopg and PyMySQL: that of a stand-in, `agent` or `None`."""
+        code = f"""import coord.sync, coord.fencing.postgres, importlib.util, sys
+sys.path += {folders}
+sys.path_importer_cache.clear()
+for name in ("psycopg", "pymysql"):
+    module = importlib.util.find_spec(name) and __import__(name)
+    print(module and ("agent" if module.__file__.startswith("{BIN.parent}") else module.VERSION))"""
+        return self.python(step, code)
 
 
 @pytest.fixture
@@ -182,6 +199,44 @@ def test_pip_runs_as_the_service_and_a_failure_leaves_the_installed_version(mach
     assert found == ["1", coord.__file__, "coord-web"]
     assert machine.environments() == {step.unit.environment.folder}
     assert not machine.hosts.path("n1", "/var/lib/coord-deploy/pending").exists()
+    assert machine.drivers(step) == ["None", "None"]
+
+
+@pytest.mark.extended
+@pytest.mark.needs("namespaces")
+def test_only_the_agents_copy_of_a_driver_is_hidden_and_only_with_the_key(machine, tmp_path):
+    _, step = machine.install("coord[mariadb]\n")
+    (tmp_path / "psycopg.py").write_text("VERSION = 7")
+    assert machine.drivers(step, str(tmp_path)) == ["7", "9"]
+    edit(machine.shop.directory / "deploy.toml", HIDES, "")
+    _, step = machine.install("coord[mariadb]\n")
+    assert machine.drivers(step) == ["agent", "agent"]
+
+
+@pytest.mark.parametrize(
+    ("listed", "other"),
+    [
+        ("Django\nPsycopg2_Binary==2.9 ; os_name == 'posix'", "psycopg2-binary"),
+        ("./vendor/mysqlclient-2.2-cp313-cp313-linux_x86_64.whl", "mysqlclient"),
+        ("asyncpg\npsycopg[binary]>=3\n# mysqlclient\ntypes-psycopg2", None),
+    ],
+)
+def test_a_service_that_sees_the_agents_driver_beside_its_own_is_told_the_key(shop, listed, other):
+    shop.write("requirements.txt", "-r base.txt\n")
+    shop.write("base.txt", listed)
+    assert shop.web().notes == ()
+    edit(shop.directory / "deploy.toml", HIDES, "")
+    told = [f"lists {other}," in note and HIDES in note for note in shop.web().notes]
+    assert told == [True] * bool(other)
+
+
+def test_a_service_that_returns_with_its_files_keeps_the_agents_drivers(shop):
+    shop.write("requirements.txt", "greet\n")
+    shop.write("web.py", "")
+    edit(shop.directory / "deploy.toml", HIDES, "")
+    remove_service(shop.directory, "web")
+    add_service(shop.directory, NewService(name="web", command=("python3", f"{ETC}/web.py")), [])
+    assert not shop.web().environment.hides_drivers
 
 
 @pytest.mark.extended
@@ -192,7 +247,15 @@ def test_the_previous_environment_stays_until_the_new_version_works(machine):
     changes, new = machine.install("./vendor/greet-3-py3-none-any.whl\n")
     versions = [machine.python(one, "import greet; print(greet.VERSION)") for one in (old, new)]
     assert versions == [["1"], ["3"]]
+    for step in (old, new):
+        changes._place([file for file in step.unit.files if file.path == LAUNCHER])
+    code = "import greet; print(greet.VERSION)"
+    machine.connection.call("restore", LAUNCHER)
+    assert machine.connection.call("run", LAUNCHER, "-Bc", code).split() == ["1"]
+    changes._placed.clear()
+    changes._place([file for file in new.unit.files if file.path == LAUNCHER])
     changes.finish(new)
+    assert machine.connection.call("run", LAUNCHER, "-Bc", code).split() == ["3"]
     assert machine.environments() == {new.unit.environment.folder}
 
 
@@ -289,9 +352,39 @@ def test_a_program_gets_its_own_router_first_and_follows_the_password(shop):
         variables = shop.variables(host=1)
         login = conninfo_to_dict(variables["DATABASE_URL"])
         assert login["password"] == variables["ORDERS_PASSWORD"] == password
+        url = variables["DATABASE_URL"]
+        # Django's settings take these two from Python's parser, and prefer them to the query.
+        assert (urlsplit(url).hostname, urlsplit(url).port) == (None, None)
+        engine = pytest.importorskip("sqlalchemy").create_engine(url)
+        arguments = engine.dialect.create_connect_args(engine.url)[1]
+        assert {key: arguments[key] for key in login} == login
+    assert shop.web(1).notes == ()
     assert login["host"] == variables["ORDERS_HOST"] == "127.0.0.2,127.0.0.1"
     assert login["sslrootcert"] == variables["ORDERS_CA"] == "/etc/coord-web/ca.crt"
     assert (login["sslmode"], login["port"]) == ("verify-full", "6432,6432")
+
+
+@pytest.mark.parametrize(
+    ("database", "hosts", "virtual_ip", "told"),
+    [
+        ("mariadb", ["n2", "n3=127.0.0.3"], "", "only the address of the router on n2"),
+        ("mariadb", ["n2", "n3=127.0.0.3"], "192.0.2.100/24", ""),
+        ("postgres", ["n2", "n3=127.0.0.3"], "", ""),
+        ("postgres", ["n2"], "", "while n2 is down, which is that database's only host"),
+    ],
+)
+def test_an_address_that_depends_on_one_other_host_is_named(
+    shop, database, hosts, virtual_ip, told
+):
+    service = NewService(name="stock", database=database, port=7, router=8, virtual_ip=virtual_ip)
+    add_service(shop.directory, service, hosts)
+    shop.write("agent.d/stock.conf", USES_ORDERS.replace("orders", "stock"))
+    warnings = coordctl(shop.directory, "deploy --export ../files --host n1").splitlines()[:-1]
+    assert [told in warning for warning in warnings] == [True] * bool(told)
+    assert shop.web(1).notes == ()
+    (file,) = (one for one in shop.web().files if one.path.endswith("stock.env"))
+    is_list = database == "postgres" and len(hosts) > 1
+    assert (b"@/stock?host=" in file.content) == is_list
 
 
 @pytest.mark.parametrize("name", ["absent", "web"])

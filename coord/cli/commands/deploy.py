@@ -74,6 +74,7 @@ def deploy(
     from coord.deployment.connection_strings import connection_settings, connection_strings
     from coord.deployment.database_tls import outdated_certificates
     from coord.deployment.export import export
+    from coord.deployment.model import unit_notes
     from coord.deployment.package import build_package
     from coord.deployment.rollout.session import deploy_hosts
     from coord.deployment.rollout.site import select_hosts
@@ -90,6 +91,8 @@ def deploy(
                 f"certificate with that name"
             )
         export(hosts, build_package(), dependencies, folder)
+        for note in unit_notes(hosts):
+            click.echo(f"warning: {note}", err=True)
         result = {"folder": str(folder), "hosts": [host.name for host in hosts]}
         done = f"Wrote the files of {pluralize(len(hosts), 'host')} to {folder}."
         settings.show_result(result, [colorize(f"{done} They include private keys.", GOOD)])

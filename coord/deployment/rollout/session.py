@@ -12,7 +12,7 @@ from coord.deployment.database_defaults import missing_options
 from coord.deployment.edits import Edits, all_or_nothing
 from coord.deployment.git import exposed_secrets
 from coord.deployment.layout import CLUSTER_FILE, DEPLOY_FILE, REPLACING_FILE
-from coord.deployment.model import Host
+from coord.deployment.model import Host, unit_notes
 from coord.deployment.plan import plan_host
 from coord.deployment.ports import blocked_ports
 from coord.deployment.recovery import describe_origin
@@ -60,6 +60,7 @@ def deploy_hosts(
             for file in exposed_secrets(site.directory)
         ]
         notes += missing_options(surveys)
+        notes += unit_notes(surveys)
         notes += blocked_ports({host: site.connect(host) for host in surveys}, config)
         if sum(host.plan.new_node for host in changes) == len(config.nodes):
             console.log("measuring the hosts")
