@@ -106,7 +106,7 @@ def _prepare(directory: Path, steps: tuple[str, ...], *, rebuild: bool) -> None:
             if {"upgrade", *(next(iter(series)) for series in SERIES)} & set(steps):
                 print("making wheels ...", flush=True)
                 releases.prepare_checkout(directory / "checkout", CACHE)
-            if "previous-release" in steps:
+            if {"previous-release", "django"} & set(steps):
                 releases.add_service_wheels(directory / "checkout")
             if {"upgrade", "deploy-upgrade", "previous-release"} & set(steps):
                 releases.prepare_previous_release(directory / "previous", CACHE)

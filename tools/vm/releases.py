@@ -32,10 +32,12 @@ def prepare_previous_release(directory: Path, cache: Path) -> None:
 
 
 def add_service_wheels(release: Path) -> None:
-    """Adds the requirements of the guide's Python service, with the manual's commands."""
+    """Adds the requirements of the guides' Python services, with the manual's commands."""
     write = manual.section("how-to/python-service.md", "## Write the service").block()
     collect = manual.section("how-to/deploy.md", "## Hosts without").block("--requirement")
-    _run_pip_commands(write + collect, release)
+    django = manual.section("how-to/django.md", "## Prepare").block(language="text")
+    (release / "requirements.txt").write_text(django)
+    _run_pip_commands(write + collect + collect.replace("services/visits/", ""), release)
 
 
 def _run_pip_commands(script: str, directory: Path) -> None:

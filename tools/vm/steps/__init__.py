@@ -32,6 +32,7 @@ from tools.vm.steps import (
     deploy,
     deploy_upgrade,
     disasters,
+    django_project,
     failures,
     install,
     life_cycle,
@@ -93,6 +94,12 @@ PYTHON_SERVICE: dict[str, Step] = {
     "flask-power-cut": python_service.cut_power,
     "remove-host": python_service.remove_host,
 }
+DJANGO: dict[str, Step] = {
+    "django": django_project.install,
+    "django-update": django_project.update,
+    "django-password": django_project.change_password,
+    "django-lost-host": django_project.lose_host,
+}
 ADOPTION: dict[str, Step] = {
     "adopt-postgres": adoption.adopt_postgres,
     "adopt-mariadb": adoption.adopt_mariadb,
@@ -105,17 +112,18 @@ SERIES: tuple[dict[str, Step], ...] = (
     MANUAL,
     OPERATION,
     PYTHON_SERVICE,
+    DJANGO,
     *({name: step} for name, step in ADOPTION.items()),
 )
 """Each starts on new guests. All of its steps but the last leave three working nodes."""
 STEPS = {name: step for series in SERIES for name, step in series.items()}
 VMS_ONLY = ("pause", "watchdog")
 """They need a kernel of their own."""
-CONTAINERS_ONLY = (*OPERATION, *PYTHON_SERVICE, *ADOPTION)
+CONTAINERS_ONLY = (*OPERATION, *PYTHON_SERVICE, *DJANGO, *ADOPTION)
 """They need more CPU time than emulated guests have."""
 PREREQUISITES = (
     *("deploy", "jump-host", "install", "service", "services", "update-program"),
-    *("previous-release", "loaded-upgrade", "flask"),
+    *("previous-release", "loaded-upgrade", "flask", "django"),
 )
 """The other steps of their series need them."""
 

@@ -69,7 +69,7 @@ async def upgrade(testbed: Testbed) -> None:
     async with under_load(testbed, "restarts", OLD_SERVICE):
         for guest in sorted(testbed.guests, key=lambda guest: guest.name == after[0]):
             await guest.run(RESTART)
-            await _wait_until_well(testbed, groups)
+            await wait_until_well(testbed, groups)
     await require_no_change(testbed, ORDERS.name)
 
 
@@ -90,7 +90,7 @@ async def add_service(testbed: Testbed) -> None:
 async def switch_over(testbed: Testbed) -> None:
     """Switch the Flask service and its database over."""
     for group in ("visits", ORDERS.name):
-        await _wait_until_well(testbed)
+        await wait_until_well(testbed)
         async with under_load(testbed, f"switchover of {group}", SERVICES):
             await testbed.workstation.run(f"coordctl switchover {group}")
 
@@ -98,23 +98,23 @@ async def switch_over(testbed: Testbed) -> None:
 async def cut_power(testbed: Testbed) -> None:
     """Cut the power of the host that has all primaries."""
     guest = testbed.guests[1]
-    await _move_primaries(testbed, guest.name)
+    await move_primaries(testbed, guest.name)
     async with under_load(testbed, f"power cut of {guest.name}", SERVICES):
         await guest.power_off()
-        await eventually(partial(_require_no_member, testbed, guest.name))
+        await eventually(partial(require_no_member, testbed, guest.name))
     async with under_load(testbed, f"return of {guest.name}", SERVICES):
         await guest.power_on()
-        await _wait_until_well(testbed)
+        await wait_until_well(testbed)
 
 
 async def remove_host(testbed: Testbed) -> None:
     """Remove a lost host, switch it on, and bring it back."""
     workstation, guest = testbed.workstation, testbed.guests[2]
     dry_run, remove = commands(section("how-to/nodes.md", "## Remove a host").block())
-    await _move_primaries(testbed, guest.name)
+    await move_primaries(testbed, guest.name)
     async with under_load(testbed, "power cut of n3", SERVICES):
         await guest.power_off()
-        await eventually(partial(_require_no_member, testbed, guest.name))
+        await eventually(partial(require_no_member, testbed, guest.name))
     async with under_load(testbed, "removal", SERVICES):
         await workstation.run(dry_run)
         await run_deploy(testbed, f"{remove} --yes")
@@ -122,7 +122,7 @@ async def remove_host(testbed: Testbed) -> None:
         await guest.power_on()
         for _ in range(RETURN_S // 4):
             await asyncio.sleep(4)
-            await _require_no_member(testbed, guest.name)
+            await require_no_member(testbed, guest.name)
         require(not await guest.run("pgrep -x postgres || true"), "n3 runs its database")
     async with under_load(testbed, "n3 is added again", SERVICES):
         await run_deploy(testbed, f"{remove} --yes")
@@ -130,7 +130,7 @@ async def remove_host(testbed: Testbed) -> None:
         _copy_sections_back(workstation.cluster)
         await run_deploy(testbed)
     async with under_load(testbed, "switchovers to n3", SERVICES):
-        await _move_primaries(testbed, guest.name)
+        await move_primaries(testbed, guest.name)
     await testbed.healthy_nodes()
     await require_no_change(testbed, ORDERS.name)
 
@@ -143,15 +143,15 @@ def _copy_sections_back(cluster: Path) -> None:
         (cluster / name).write_text("\n".join((text, *own)))
 
 
-async def _move_primaries(testbed: Testbed, host: str) -> None:
-    await _wait_until_well(testbed)
-    for group in GROUPS:
+async def move_primaries(testbed: Testbed, host: str, groups: tuple[str, ...] = GROUPS) -> None:
+    await wait_until_well(testbed, groups)
+    for group in groups:
         if (await primary_of(testbed, group))[0] != host:
             await testbed.workstation.run(f"coordctl switchover {group} --to {host}")
-    await _wait_until_well(testbed)
+    await wait_until_well(testbed, groups)
 
 
-async def _wait_until_well(testbed: Testbed, groups: tuple[str, ...] = GROUPS) -> None:
+async def wait_until_well(testbed: Testbed, groups: tuple[str, ...] = GROUPS) -> None:
     async def check() -> None:
         status = await testbed.workstation.query("status")
         members = [one for group in status["groups"] for one in group["members"]]
@@ -165,7 +165,7 @@ async def _wait_until_well(testbed: Testbed, groups: tuple[str, ...] = GROUPS) -
     await eventually(check, interval_s=2)
 
 
-async def _require_no_member(testbed: Testbed, host: str) -> None:
+async def require_no_member(testbed: Testbed, host: str) -> None:
     for group in (await testbed.workstation.query("status"))["groups"]:
         live = [one["id"] for one in group["members"] if one["state"] == "live"]
         require(host not in live, f"{host} is a live member: {group}")
