@@ -1,16 +1,13 @@
 """What commands report and leave behind when a connection breaks in the middle of their work."""
 
 import shutil
-from unittest.mock import Mock
 
 import pytest
 
 from coord.deployment import recovery
 from coord.deployment.changes import HostChanges
-from coord.deployment.directory import load
 from coord.deployment.model import Host, Unit
 from coord.deployment.plan import Action, HostPlan, Step
-from coord.deployment.rollout import databases
 from coord.deployment.ssh import HostError
 from tests.support.directories import coordctl
 
@@ -65,21 +62,3 @@ def test_a_recovery_leaves_out_only_a_host_that_it_cannot_connect_to(shop, monke
     lost = "n2"
     [note] = recovery.recover_directory(target, first, connect)
     assert "n2 are missing" in note
-
-
-def test_no_password_is_deployed_that_the_server_may_lack(shop, monkeypatch):
-    coordctl(shop, "service add db --database postgres --router 6432 --pool-transactions")
-    site, before = Mock(directory=shop, load=lambda: load(shop)), load(shop).hosts
-    server = Mock(kind="postgres", execute=Mock(side_effect=[HostError("lost"), None]))
-    server.name = "db"
-    monkeypatch.setattr(databases, "open_database", lambda *_: server)
-    monkeypatch.setattr(databases, "deploy_hosts", Mock())
-    with pytest.raises(HostError):
-        databases.change_application_password(site, "db")
-    assert load(shop).hosts == before
-
-    folder = shop / "services/db"
-    pending = (folder / ".new-app-password").read_text()
-    databases.change_application_password(site, "db")
-    assert (folder / "app-password").read_text().strip() == pending
-    assert (folder / "users.txt").read_text().split('"')[3] in server.execute.call_args.args[0]

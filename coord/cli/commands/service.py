@@ -208,10 +208,14 @@ def password(settings: CliSettings, name: str, account: str) -> None:
     from coord.deployment.rollout.databases import change_application_password
 
     is_own = account == "agents"
-    (change_agents_password if is_own else change_application_password)(open_site(settings), name)
+    change = change_agents_password if is_own else change_application_password
+    site = open_site(settings)
+    with site.console.progress_only():
+        is_new = change(site, name)
     file = f"services/{name}/{'password' if is_own else 'app-password'}"
     done = f"The new password is in {file}. Git ignores it, so pass it on to your colleagues."
-    settings.show_result({"password_file": file}, [done])
+    earlier = "Finished an earlier change, with its password. For another, run this command again."
+    settings.show_result({"password_file": file}, [done] if is_new else [earlier, done])
 
 
 @service.command()
@@ -232,7 +236,7 @@ def sql(settings: CliSettings, name: str, statements: str | None, dbname: str) -
     from tempfile import TemporaryFile
 
     from coord.cli.site import open_site
-    from coord.deployment.rollout.databases import open_database
+    from coord.deployment.rollout.database_access import open_database
 
     database = open_database(open_site(settings), name, dbname, lock=False)
     if statements is None and sys.stdin.isatty() and not settings.as_json:
@@ -295,7 +299,7 @@ def restore(
       coordctl service restore orders monday.dump
     """
     from coord.cli.site import open_site
-    from coord.deployment.rollout.databases import open_database
+    from coord.deployment.rollout.database_access import open_database
 
     (database := open_database(open_site(settings), name, dbname)).check(file)
     if not yes:

@@ -11,18 +11,18 @@ from contextlib import closing
 from dataclasses import replace
 
 from coord.config import load
-from coord.config.load import read_text
 from coord.deployment import package
 from coord.deployment.changes import HostChanges
 from coord.deployment.database import Database
 from coord.deployment.edits import all_or_nothing
-from coord.deployment.layout import CLUSTER_FILE, ServicePaths
+from coord.deployment.layout import CLUSTER_FILE
 from coord.deployment.model import Host, Unit
+from coord.deployment.password_file import PasswordFile
 from coord.deployment.plan import plan_host
-from coord.deployment.rollout.databases import database_agents, pending_password
+from coord.deployment.rollout.database_access import database_agents
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.session import deploy_hosts, refuse_to_undo
-from coord.deployment.rollout.site import Site, refuse
+from coord.deployment.rollout.site import Site, continued_by, refuse
 from coord.deployment.survey import MemberName
 from coord.errors import ConfigError
 from coord.system import SystemClock
@@ -33,18 +33,24 @@ FINISH_S = 30.0
 """How long a command for a lost host waits for the members before it leaves out the last step."""
 
 
-def change_agents_password(site: Site, service: str) -> None:
-    """Continues where an earlier run has stopped."""
+def change_agents_password(site: Site, service: str) -> bool:
+    """Returns False if it has only finished an earlier change."""
     agents = database_agents(site, service)
-    with closing(site.gate()) as gate:
+    file = PasswordFile(site.directory, service, "agents")
+    with closing(site.gate()) as gate, continued_by(site, file.command):
         change = PasswordChange(site, gate, service, agents)
         if problem := change.why_unmanaged():
             raise ConfigError(f"cannot change the password of {service}, because {problem}")
+        continues, only_deploys = change.is_unfinished, file.is_deploying
         deploy_hosts(site)
-        gate.members = {(service, unit.member) for unit in agents.values()}
-        gate.wait()
-        change.begin()
-        change.finish()
+        if only_deploys:
+            return False
+        with continued_by(site, file.command, has_begun=True):
+            gate.members = {(service, unit.member) for unit in agents.values()}
+            gate.wait()
+            change.begin()
+            change.finish()
+    return not continues
 
 
 def lock_out(
@@ -79,7 +85,7 @@ def _change_without_waiting(
     site: Site, gate: HealthGate, service: str, change: "PasswordChange"
 ) -> str:
     """A database may need the lost host's successor before it can finish. Returns a warning."""
-    remedy = f"coordctl service password {service} agents"
+    remedy = change.file.command
     for is_earlier in [True] * change.is_unfinished + [False]:
         change.begin()
         try:
@@ -95,7 +101,7 @@ def _change_without_waiting(
                 f"the agents of {service} still keep their old password as a second one, because "
                 f"{error.message}; once all members work, run: {remedy}"
             )
-    site.console.say(f"{service} has a new {change.source}; pass it on to your colleagues")
+    site.console.say(f"{service} has a new {change.file.source}; pass it on to your colleagues")
     return ""
 
 
@@ -107,25 +113,21 @@ class PasswordChange:
         self, site: Site, gate: HealthGate, service: str, agents: dict[Host, Unit]
     ) -> None:
         self._site, self._gate, self._service, self._agents = site, gate, service, agents
-        paths = ServicePaths(service)
-        self.source = f"{paths.source}/password"
-        self._target = f"{paths.etc}/password"
-        self._file = site.directory / self.source
-        self._pending = self._file.with_name(".new-password")
-        """Has the new password from before the first step until after the last."""
+        self.file = PasswordFile(site.directory, service, "agents")
 
     @property
     def is_unfinished(self) -> bool:
-        return self._pending.exists()
+        """Whether a change has begun, and has not reached its last step."""
+        return bool(self.file.chosen) and not self.file.has_new_password
 
     def why_unmanaged(self) -> str:
         """Why these steps cannot change the password."""
         for host, unit in self._agents.items():
             sources = {file.path: file.source for file in unit.files}
-            if sources.get(_settings(unit).get("password_file", "")) != self._file:
-                return f"{host.name} does not get its password_file from {self.source}"
+            if sources.get(_settings(unit).get("password_file", "")) != self.file.path:
+                return f"{host.name} does not get its password_file from {self.file.source}"
         if len(self._lines()) != 1 and not self.is_unfinished:
-            return f"{self.source} has two lines, from a change that was begun by hand"
+            return f"{self.file.source} has two lines, from a change that was begun by hand"
         return ""
 
     def why_ineffective(self, other_members: list[str]) -> str:
@@ -139,7 +141,9 @@ class PasswordChange:
     def begin(self) -> None:
         """The first two steps. Afterwards no server that accepts writes takes the old password."""
         hosts = self._survey()
-        new, lines = pending_password(self._site, self._service, self._pending), self._lines()
+        if self.file.has_new_password:
+            self.file.end_change()
+        new, lines = self.file.choose(), self._lines()
         old = [line for line in lines if line != new]
         for step in ([*old, new], [new, *old])[lines[0] == new :]:
             self._deploy(hosts, step)
@@ -152,8 +156,10 @@ class PasswordChange:
             timeout_s=timeout_s,
             hopeless=lambda: bool(timeout_s and self._gate.status) and not self._primaries(),
         )
-        self._deploy(self._survey(), self._lines()[:1])
-        self._pending.unlink()
+        hosts = self._survey()
+        self.file.put_in_place()
+        self._deploy(hosts, self._lines())
+        self.file.end_change()
 
     def _problems(self) -> Iterator[str]:
         """A standby of PostgreSQL has the old password until it has replayed the change."""
@@ -175,7 +181,7 @@ class PasswordChange:
         return [host for host, u in agents if self._gate.member((self._service, u.member)).slots]
 
     def _lines(self) -> list[str]:
-        return read_text(self._file).strip().splitlines()
+        return self.file.read().splitlines()
 
     def _survey(self) -> list[HostChanges]:
         """The hosts that have the file, the primary's last."""
@@ -190,18 +196,18 @@ class PasswordChange:
         changes = (
             HostChanges(site.connect(host), plan_host(host, survey, code, cluster, now_s), code, {})
             for host, survey in surveys.items()
-            if survey.get("file", self._target)
+            if survey.get("file", self.file.target)
         )
         return sorted(changes, key=lambda one: any(one.name == host.name for host in primaries))
 
     def _deploy(self, hosts: list[HostChanges], lines: list[str]) -> None:
         text = "".join(f"{line}\n" for line in lines)
         with all_or_nothing() as edits:
-            edits.replace(self._file, text)
+            edits.replace(self.file.path, text)
         for host in hosts:
             name = Unit("agent", self._service, ()).name
             step = next(step for step in host.plan.steps if step.unit.name == name)
-            file = next(file for file in step.unit.files if file.path == self._target)
+            file = next(file for file in step.unit.files if file.path == self.file.target)
             self._site.console.say(f"{host.name}: changing the password of {name}")
             host.replace_credentials(step, replace(file, content=text.encode()))
             self._gate.wait(hold_s=REPLAY_S)

@@ -14,32 +14,21 @@ from coord.deployment import inventory, versions
 from coord.deployment.database import Database
 from coord.deployment.database_tls import DatabaseTls, has_own_rules
 from coord.deployment.edits import Edits, all_or_nothing
-from coord.deployment.git import IGNORED
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
-from coord.deployment.model import Host, Unit
+from coord.deployment.model import File, Host, Unit
+from coord.deployment.password_file import PasswordFile, ignore_secrets
+from coord.deployment.rollout.database_access import database_agents, open_database
 from coord.deployment.rollout.gate import NotHealthy
-from coord.deployment.rollout.session import deploy_hosts, plan_hosts
-from coord.deployment.rollout.site import Site, refuse
-from coord.deployment.service_texts import APP_PASSWORD, IGNORED_SECRETS, scram_secret
+from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
+from coord.deployment.rollout.site import Site, continued_by, refuse
+from coord.deployment.service_texts import scram_secret
 from coord.deployment.ssh import HostError
 from coord.deployment.survey import ask
 from coord.errors import NotFound, Unavailable
-from coord.system import SystemRandomSource
 
 BACKUP_RETRIES = 3
 ELECTION_S = 10.0
 """Time to elect a leader, which may be lost too."""
-
-
-def open_database(site: Site, service: str, name: str = "", *, lock: bool = True) -> Database:
-    """On the service's primary."""
-    agents = database_agents(site, service)
-    with closing(site.gate()) as gate:
-        gate.begin(())
-        for host, unit in agents.items():
-            if gate.member((service, unit.member)).slots:
-                return Database(site.connect(host, lock=lock), unit, name)
-    raise Unavailable(f"{service} has no primary" if gate.status else gate.why_unknown)
 
 
 def back_up(site: Site, service: str, name: str, file: Path) -> Database:
@@ -115,7 +104,7 @@ def secure_service(site: Site, name: str, *, yes: bool) -> None:
         for path in folder.glob(f"{DROP_INS['agent']}/*.conf"):
             lines = r"(?m)^(# The group coord may enter.*|SupplementaryGroups=coord\r?)\n"
             edits.replace(path, re.sub(lines, "", read_text(path)))
-        _ignore_secrets(edits, site, name)
+        ignore_secrets(edits, site.directory, name)
         if tls.kind and not service.version:
             versions.pin(edits, site.directory, {name: UNPINNED})
 
@@ -126,33 +115,56 @@ def secure_service(site: Site, name: str, *, yes: bool) -> None:
         deploy_hosts(site, yes=yes)
 
 
-def change_application_password(site: Site, service: str) -> None:
-    """Until the server has the new password, its file is not deployed. MariaDB and MySQL also
-    accept the old one until the deployment has ended. PostgreSQL keeps only one."""
+def change_application_password(site: Site, service: str) -> bool:
+    """Returns False if it has only finished an earlier change. Until the server has the new
+    password, its file is not deployed. MariaDB and MySQL also accept the old one until the
+    deployment has ended. PostgreSQL keeps only one."""
     database_agents(site, service)
-    folder = site.directory / ServicePaths(service).source
-    old, pending = read_text(folder / APP_PASSWORD).strip(), folder / f".new-{APP_PASSWORD}"
-    is_continued = pending.exists() and read_text(pending) == old
-    deploy_hosts(site, yes=is_continued)
-    database, new = open_database(site, service), pending_password(site, service, pending)
-    secret = scram_secret(new)
+    file = PasswordFile(site.directory, service, "application")
+    with continued_by(site, file.command):
+        if not (continues := _is_unfinished(site, file)):
+            deploy_hosts(site, yes=file.has_new_password)
+            file.end_change()
+        with continued_by(site, file.command, has_begun=True):
+            _set_application_password(site, file)
+            deploy_hosts(site, yes=True)  # A program that is not restarted could no longer log in.
+    return not continues
+
+
+def _is_unfinished(site: Site, file: PasswordFile) -> bool:
+    """If so, services may be unable to log in, and no deployment may wait for them."""
+    if not (file.chosen or file.is_deploying):
+        return False
+    surveys, changes = plan_hosts(site, (), {})
+    refuse_to_undo(site, surveys, changes)
+    if file.chosen == file.read():  # Only the hosts tell whether an earlier release has finished.
+        steps = (step for host in changes for step in host.plan.steps)
+        return any(one.path == file.target for step in steps for one in step.write)
+    earlier = File(file.target, f"{file.chosen}\n".encode())  # A colleague has changed it since.
+    return not any(survey.had(earlier) for survey in surveys.values())
+
+
+def _set_application_password(site: Site, file: PasswordFile) -> None:
+    """On the server, and then in the directory. It can be repeated."""
+    database, old = open_database(site, file.service), file.read()
+    new = old if file.is_deploying else file.choose()
+    stored = re.compile(rf"""("{database.name}"[^"\n]*?["'])(SCRAM-SHA-256\$[^"']+)""")
+    paths = map(file.path.with_name, ("users.txt", "first.sql"))
+    texts = {path: read_text(path) for path in paths if path.exists()}
+    # A pooling router needs the very secret that the server has, with the same salt.
+    found = stored.search("\n".join(texts.values()))
+    secret = found[2] if found and new == old else scram_secret(new)
     site.console.log("changing the password; if that fails, run this command again")
     if database.kind == "postgres":
         database.execute(f"ALTER ROLE \"{database.name}\" PASSWORD '{secret}'")
-    elif not is_continued:
+    elif new != old:
         database.execute(_accept_both(database, old, new))
-    stored = re.compile(rf"""("{database.name}"[^"\n]*?["'])SCRAM-SHA-256\$[^"']+""")
     with all_or_nothing() as edits:
-        for path in (folder / "first.sql", folder / "users.txt"):
-            if path.exists():
-                text = read_text(path).replace(f"BY '{old}'", f"BY '{new}'")
-                edits.replace(path, stored.sub(rf"\g<1>{secret}", text))
-        edits.replace(folder / APP_PASSWORD, f"{new}\n")
-    deploy_hosts(site, yes=True)  # A program that is not restarted could no longer log in.
-    if database.kind != "postgres":
-        only = "DISCARD OLD PASSWORD" if database.kind == "mysql" else f"IDENTIFIED BY '{new}'"
-        open_database(site, service).execute(f"ALTER USER `{database.name}` {only}")
-    pending.unlink()
+        for path, text in texts.items():
+            changed = stored.sub(rf"\g<1>{secret}", text.replace(f"BY '{old}'", f"BY '{new}'"))
+            edits.replace(path, changed)
+    if file.chosen:
+        file.put_in_place()
 
 
 def _accept_both(database: Database, old: str, new: str) -> str:
@@ -167,33 +179,7 @@ def _accept_both(database: Database, old: str, new: str) -> str:
     return f"{alter} IDENTIFIED VIA {' OR '.join(methods)}"
 
 
-def database_agents(site: Site, service: str) -> dict[Host, Unit]:
-    agents = site.load().units(service, "agent")
-    if not any(unit.database for unit in agents.values()):
-        raise NotFound(f"deploy.toml has no service '{service}' that is a database")
-    return agents
-
-
 def _own_rules(site: Site, host: Host, unit: Unit) -> str:
     path = f"{unit.data}/pg_hba.conf"
     text = ask(site.connect(host), [("text", path)]).get("text", path)
     return f"{host.name}: {path} was edited; add TLS by hand" if has_own_rules(text) else ""
-
-
-def _ignore_secrets(edits: Edits, site: Site, service: str) -> None:
-    """The lists of an earlier release lack some patterns."""
-    for folder, wanted in ((".", IGNORED), (ServicePaths(service).source, IGNORED_SECRETS)):
-        if (path := site.directory / folder / ".gitignore").exists():
-            present = read_text(path).splitlines()
-            edits.append(
-                path, "".join(f"{one}\n" for one in wanted.splitlines() if one not in present)
-            )
-
-
-def pending_password(site: Site, service: str, file: Path) -> str:
-    """A new password, or an interrupted run's."""
-    if not file.exists():
-        with all_or_nothing() as edits:
-            _ignore_secrets(edits, site, service)
-            edits.create(file, SystemRandomSource().token(16).hex(), secret=True)
-    return read_text(file)

@@ -21,7 +21,8 @@ from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
 from coord.deployment.rollout.last_primary import check_data, first_members, forget_started
-from coord.deployment.rollout.site import Site, refuse, select_hosts
+from coord.deployment.rollout.password_changes import PasswordChanges
+from coord.deployment.rollout.site import DEPLOY, LEAVE_OUT, Site, refuse, select_hosts
 from coord.deployment.rollout.steps import Rollout
 from coord.deployment.rollout.strays import left_rules, misplaced_members
 from coord.deployment.ssh import HostError
@@ -30,7 +31,7 @@ from coord.deployment.timing import Proposal, measure, propose
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.system import SystemClock
 
-STOPPED = "The deployment has stopped. Run it again to continue, once the cause is removed."
+STOPPED = "The deployment has stopped. Once the cause is removed, run the command again."
 
 
 def deploy_hosts(
@@ -81,6 +82,10 @@ def deploy_hosts(
             _refuse_partial_installation(changes, gate)
         refuse(list(check_data(deployment := site.load(), surveys, gate)))
         notes += left_rules(deployment, load(path), surveys, gate)
+        passwords = PasswordChanges(
+            deployment, reaches_all_hosts=len(surveys) == len(deployment.hosts)
+        )
+        notes += passwords.notes()
         for host in changes:
             host.plan.notes += misplaced_members(host.plan, gate)
         plan: dict[str, Any] = {
@@ -99,6 +104,7 @@ def deploy_hosts(
         if former and not force:
             site.refuse_if_outdated(surveys)
         plan["cluster"] += [f"remove the member {member} from {group}" for group, member in former]
+        plan["cluster"] += passwords.describe()
         needed = bool(plan["cluster"]) or any(host["changes"] for host in plan["hosts"])
         console.show_plan(plan)
         if not new and not gate.status:
@@ -118,12 +124,15 @@ def deploy_hosts(
             try:
                 with console.warn_if_stopped(STOPPED):
                     Rollout(site.cluster, console, changes, gate, yes=yes).run(
-                        first_members(site.directory)
+                        first_members(site.directory), passwords.databases
                     )
+                    passwords.end(site)
             except CoordError as error:  # Other codes promise that nothing has changed.
                 _try_ports_again(site, surveys, plan["notes"])
-                raise CoordError(error.message, next="coordctl deploy") from None
+                raise CoordError(error.message, next=DEPLOY) from None
             _try_ports_again(site, surveys, plan["notes"])
+        elif not dry_run:
+            passwords.end(site)
         if not dry_run:
             forget_started(site.directory, gate)
         if not (dry_run or names):
@@ -145,7 +154,7 @@ def plan_hosts(
         plan = plan_host(host, survey, code, config.cluster.id, SystemClock().wall_ms() // 1000)
         problems += [f"{host.name}: {problem}" for problem in plan.problems]
         changes.append(HostChanges(site.connect(host), plan, code, wheels))
-    refuse(problems, next="coordctl deploy, with --host to leave a host out")
+    refuse(problems, next=LEAVE_OUT)
     if site.cluster.needs_ssh_prompt(site.directory / DEPLOY_FILE, config):
         raise HostError(
             "nothing was changed, because only ssh reaches the nodes, and it cannot log in again "

@@ -1,8 +1,8 @@
 """A cluster's directory and the connections to its hosts, for the length of one command."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
 from coord.deployment import directory, history
@@ -11,8 +11,11 @@ from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster, Console
 from coord.deployment.ssh import Connection, HostError
 from coord.deployment.survey import Survey, take_survey
-from coord.errors import ConfigError
+from coord.errors import ConfigError, CoordError
 from coord.net.addresses import parse_ip, split_host_port
+
+DEPLOY = "coordctl deploy"
+LEAVE_OUT = f"{DEPLOY}, with --host to leave a host out"
 
 
 class Site:
@@ -108,6 +111,30 @@ def refuse(problems: list[str], **facts: str) -> None:
     if problems:
         lines = ["nothing was changed, because of these problems:", *problems]
         raise HostError("\n  ".join(lines), **facts)
+
+
+@contextmanager
+def continued_by(site: Site, command: str, *, has_begun: bool = False) -> Iterator[None]:
+    """Makes a failure name this command instead of `deploy`, which would do only a part of its
+    work. Once it `has_begun`, no message or exit code promises that nothing has changed."""
+    unfinished = f"The work is not finished. Once the cause is removed, run: {command}"
+    try:
+        with site.console.warn_if_stopped(unfinished) if has_begun else nullcontext():
+            yield
+    except CoordError as error:
+        message, remedy = error.message, error.facts.get("next", "")
+        is_deploy = remedy in (DEPLOY, LEAVE_OUT, command)
+        if has_begun:
+            message = message.removeprefix("nothing was changed, because ").removeprefix("of ")
+            message += f"\n  First: {remedy}" * bool(remedy and not is_deploy)
+            raise CoordError(message, next=command) from None
+        if is_deploy or (isinstance(error, HostError) and not remedy):
+            error.facts["next"] = command
+        raise
+    except KeyboardInterrupt as interruption:
+        if not any(note.endswith(command) for note in getattr(interruption, "__notes__", ())):
+            interruption.add_note(f"The command has not finished; {command}")
+        raise
 
 
 def _names_for(host: Host, hosts: list[Host]) -> set[str]:

@@ -55,9 +55,16 @@ class Rollout:
         self._tasks = [Task(host, step) for host in hosts for step in host.plan.steps]
         self._with_new_password = {s.unit.group for _, s in self._tasks if _has_new_password(s)}
         """The databases whose application has got a new password."""
+        self._exempt: set[str] = set()
+        """The groups that may fail for lack of a new password, so that nothing waits for them."""
 
-    def run(self, first_members: dict[str, str] | None = None) -> None:
-        """Applies all steps, or raises CoordError. See last_primary.py for `first_members`."""
+    def run(
+        self, first_members: dict[str, str] | None = None, new_passwords: Iterable[str] = ()
+    ) -> None:
+        """Applies all steps, or raises CoordError. See last_primary.py for `first_members`.
+        `new_passwords` are databases whose hosts may have got theirs in an earlier run."""
+        self._with_new_password.update(new_passwords)
+        self._exempt = {s.unit.group for _, s in self._tasks if self._gets_password(s)}
         # Where nothing runs yet, an installation can interrupt nothing.
         idle = [host for host in self._hosts if not any(step.running for step in host.plan.steps)]
         with ThreadPoolExecutor() as pool:
@@ -71,12 +78,13 @@ class Rollout:
             self._cluster.apply_settings()
         for stage in self._stages():
             agents = [task for task in stage if task.step.unit.kind == "agent"]
-            for service in dict.fromkeys(task.step.unit.instance for task in agents):
+            services = dict.fromkeys(task.step.unit.instance for task in agents)
+            mixed = {s.unit.group for _, s in agents if not self._needs_only_password(s)}
+            only_password = self._exempt - mixed
+            self._pass_password_on([one for one in agents if one.step.unit.group in only_password])
+            for service in (one for one in services if one not in only_password):
                 tasks = [task for task in agents if task.step.unit.instance == service]
-                if all(self._needs_only_password(task.step) for task in tasks):
-                    self._pass_password_on(tasks)
-                else:
-                    self._deploy_agents(tasks, (first_members or {}).get(service, ""))
+                self._deploy_agents(tasks, (first_members or {}).get(service, ""))
             self._deploy_routers([task for task in stage if task.step.unit.kind == "router"])
         for host in self._hosts:
             self._prepare(host)
@@ -119,9 +127,15 @@ class Rollout:
 
     def _exempt_broken_programs(self) -> None:
         """Stops waiting for broken programs, which would hold up their own repair."""
+        self._stop_protecting(self._exempt)
         for host, step in self._needed("agent"):
             if step.running and host.program_exits(step.unit) >= EXITS_MAX:
                 self._gate.members.difference_update(step.members)
+
+    def _stop_protecting(self, groups: set[str]) -> None:
+        gate = self._gate
+        gate.members = {name for name in gate.members if name[0] not in groups}
+        gate.groups = {name: slots for name, slots in gate.groups.items() if name not in groups}
 
     def _prepare(self, host: HostChanges) -> None:
         plan = host.plan
@@ -313,6 +327,7 @@ class Rollout:
         """Members with a problem come first, and the primary last. A group that does not serve is
         checked only when all have had their turn, because its primary may need a standby."""
         gate = self._gate
+        self._exempt.discard(tasks[0].step.unit.group)
         for task in tasks:  # If that fails on one host, no other has changed its version.
             self._install_requirements(task)
         gate.wait()
@@ -357,34 +372,62 @@ class Rollout:
             host.finish(step)
         self._await_successors(groups)
 
+    def _password_files(self, step: Step) -> set[str]:
+        return {ServicePaths(step.unit.group).database_file(one) for one in self._with_new_password}
+
+    def _gets_password(self, step: Step) -> bool:
+        """Whether a running program is not known to work with a new password."""
+        return step.running and bool(self._password_files(step) & _changed_paths(step))
+
     def _needs_only_password(self, step: Step) -> bool:
-        """Whether a program with idle standbys has to restart for nothing but a new password."""
-        paths = ServicePaths(step.unit.group)
-        files = {paths.database_file(name) for name in self._with_new_password}
-        is_only_change = not (step.pending or step.remove or step.install_requirements)
-        written = {file.path for file in step.write}
-        return (
-            step.running and step.unit.idle_standbys and is_only_change and files >= written > set()
-        )
+        """Whether none of a program's files change but those with a new password."""
+        is_only_change = not (step.remove or step.install_requirements)
+        return is_only_change and _changed_paths(step) <= self._password_files(step)
 
     def _pass_password_on(self, tasks: list[Task]) -> None:
-        """Restarts all standbys at once, and then switches over. None could take over with the old
-        password, and the gate must not wait for a program that fails because of it."""
-        gate = self._gate
-        gate.members.difference_update(name for _, step in tasks for name in step.members)
-        gate.groups.pop(group := tasks[0].step.unit.group, None)
+        """Restarts the programs that need nothing but a new password. Each may fail until then, so
+        no service waits for another, and one that fails keeps no other from its restart."""
+        if not tasks:
+            return
+        gate, groups = self._gate, {step.unit.group for _, step in tasks}
+        self._stop_protecting({s.unit.group for _, s in self._tasks if not s.unit.database})
         gate.wait()
-        owners = [t for t in tasks if self._owns(t.step) and not self._has_problem(t.step)]
-        others = [task for task in tasks if task not in owners]
-        for task in others:
+        waiting = [t for t in tasks if t.step.verb != "reload" or self._has_problem(t.step)]
+        failure: CoordError | None = None
+
+        def is_at_work(task: Task) -> bool:
+            is_idle = task.step.unit.idle_standbys and not self._owns(task.step)
+            return task.step.running and not is_idle and not self._has_problem(task.step)
+
+        def obstacles(task: Task) -> list[str]:
+            """A member at work stops only when those that were restarted work."""
+            done = (name for one in tasks if one not in waiting for name in one.step.members)
+            own = (name for name in done if name[0] == task.step.unit.group)
+            return [*filter(None, map(gate.member_problem, own))] if is_at_work(task) else []
+
+        while waiting:
+            self._watch(
+                [task for task in tasks if task not in waiting],
+                also=lambda: obstacles(waiting[0]) if all(map(obstacles, waiting)) else [],
+            )
+            ready = (task for task in waiting if not obstacles(task))
+            waiting.remove(task := min(ready, key=lambda t: (is_at_work(t), self._owns(t.step))))
+            try:
+                if is_at_work(task):
+                    self._hand_over(task, [])
+            except CoordError as error:
+                if not gate.look() or (is_at_work(task) and self._owns(task.step)):
+                    failure = failure or error
+                    continue
             self._apply(task)
             self._restart(task)
-        self._await(others)
-        for task in owners:
-            self._restart_agent(task, [])
-        self._await(tasks, also=lambda: [gate.why_no_primary(group)])
+        if failure:
+            raise failure
+        self._await(tasks, also=lambda: map(gate.why_no_primary, groups), hold_s=CHECKS_S)
         for host, step in tasks:
             host.finish(step)
+        self._exempt -= groups
+        self._protect_what_works()
 
     def _await_lineage(self, group: str, first: str, tasks: list[Task]) -> None:
         problem = f"{first} has the newest data of {group}, and must become its primary first"
@@ -476,10 +519,21 @@ class Rollout:
     def _restart_agent(self, task: Task, untried: list[Task]) -> None:
         """A primary keeps its files until its successor works. `untried` are the standbys that have
         new files, but have not run the program with them."""
+        self._hand_over(task, untried)
+        if task.step.unit.sdk:
+            self._restart_sdk_program(task)
+            return
+        if task.step.verb == "restart":
+            self._apply(task)
+        self._restart(task)
+        self._await([task], hold_s=CHECKS_S)
+
+    def _hand_over(self, task: Task, untried: list[Task]) -> None:
+        """Moves a member's role away before its restart, or asks whether to do without that."""
         if self._owns(task.step):  # A standby that was just restarted may not be promotable yet.
             self._await_successors({group for group, _ in task.step.members})
         if task.step.unit.sdk:
-            self._restart_sdk_program(task, untried)
+            self._hand_sdk_program_over(task, untried)
             return
         for name in task.step.members:
             for planned in self._plan_restart(*name):
@@ -488,14 +542,10 @@ class Rollout:
             for planned in self._plan_restart(*name):
                 if planned.downtime:
                     self._confirm(task, name, planned.downtime)
-        if task.step.verb == "restart":
-            self._apply(task)
-        self._restart(task)
-        self._await([task], hold_s=CHECKS_S)
 
-    def _restart_sdk_program(self, task: Task, untried: list[Task]) -> None:
-        """Restarts an SDK program, for which the cluster plans none. With several slots, it hands
-        over its share when it leaves."""
+    def _hand_sdk_program_over(self, task: Task, untried: list[Task]) -> None:
+        """The cluster plans no restart for it. With several slots, it hands over its share when it
+        leaves."""
         gate, (name,) = self._gate, task.step.members
         gate.wait()
         if self._owns(task.step):
@@ -508,6 +558,9 @@ class Rollout:
                 self._switch_over(task, name, untried)
             elif group.HasField("pause") or group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL:
                 self._confirm(task, name, "its slots do not move automatically")
+
+    def _restart_sdk_program(self, task: Task) -> None:
+        gate, (name,) = self._gate, task.step.members
         self._apply(task)
         try:
             self._restart(task)
@@ -600,6 +653,11 @@ class Rollout:
         ]
         ready = not standbys or any(not member.ineligible for member in standbys)
         return "" if ready else f"no standby of {group} can take over yet"
+
+
+def _changed_paths(step: Step) -> set[str]:
+    """Also those that an interrupted run has written."""
+    return {*(file.path for file in step.write), *step.unfinished}
 
 
 def _has_new_password(step: Step) -> bool:
