@@ -665,7 +665,9 @@ class Replica:
 
     def tick(self) -> list[tuple[NodeName, peer_pb2.Raft]] | None:
         """Shows that this node is not stalled, and returns the leader's Raft heartbeats to send.
-        None: a step is needed instead. Call it between steps, whenever `tick_in_ms` has passed."""
+        None: a step is needed instead. Call it between steps, whenever `tick_in_ms` has passed.
+
+        Keep it short: it is most of an idle cluster's work, and runs from cold caches."""
         self.leases.read(self._clock.node_ms())
         return self._engine.tick()
 

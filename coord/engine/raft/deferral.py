@@ -2,6 +2,7 @@
 
 The others get several entries in one message, which saves them most of their steps and syncs. To
 Raft that is a delay on their links. It ends early if a commit is late or the series pauses.
+Renewals, membership changes and large commands go to all followers at once.
 """
 
 from collections.abc import Sequence
