@@ -59,7 +59,8 @@ def _check_grant(view: View, command: Transfer, grant: Grant) -> Iterator[str]:
     yield from _check_report(view, group, to)
     if to.member == slot.last_member or _operator_requested(slot, to):
         return
-    yield from _automation_limits(view, group, first_owner=not slot.term)
+    if not _was_declared_dead(slot, command):
+        yield from _automation_limits(view, group, first_owner=not slot.term)
     if group.spec.slots == 1 and not (slot.request and slot.request.to == to.member):
         for other in _sessions(view, group):
             if other.handle not in {*ending, slot.owner} and _certainly_eligible(
@@ -72,6 +73,12 @@ def _operator_requested(slot: Slot, to: Session) -> bool:
     """Whether an operator asked for this move."""
     request = slot.request
     return request is not None and request.cause not in AUTOMATIC and request.to in ("", to.member)
+
+
+def _was_declared_dead(slot: Slot, command: Transfer) -> bool:
+    """`failover --now` names one slot, but has all slots of its owner filled."""
+    causes = {ending.handle: ending.cause for ending in command.endings}
+    return (causes.get(slot.owner) if slot.owner else slot.vacant_cause) == Cause.ASSERTED
 
 
 def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -> Iterator[str]:
