@@ -1,4 +1,7 @@
-"""A linearizable read needs a majority's confirmation of the leader, but no log entry."""
+"""A linearizable read needs a majority's confirmation of the leader, but no log entry.
+
+tests/tools/sim/test_reads.py has the orders of events that need a network.
+"""
 
 import pytest
 
@@ -29,7 +32,7 @@ def settled(size=3):
     return replicas, leader
 
 
-@pytest.mark.parametrize("size", [1, 3, 5])
+@pytest.mark.parametrize("size", [1, 2, 3, 4, 5])
 def test_a_read_at_any_node_passes_within_two_round_trips_and_writes_nothing(size):
     replicas, leader = settled(size)
     last_index = leader.engine.status().last_index
@@ -62,6 +65,16 @@ def test_a_follower_that_lags_passes_a_read_only_with_the_leaders_log():
     assert slow.replica.state.applied < index
     replicas.until(has_passed, what="the read passed")
     assert slow.replica.state.applied >= index
+
+
+def test_a_leader_that_is_not_active_yet_answers_with_an_entry():
+    replicas = Replicas()
+    nodes = replicas.nodes.values()
+    replicas.until(lambda: any(node.engine.leadership().is_leader for node in nodes))
+    [leader] = [node for node in nodes if node.engine.leadership().is_leader]
+    replicas.until(read(leader), what="the read passed")
+    replicas.run(100)
+    assert all(Passed((TOKEN,)) in node.events for node in nodes)
 
 
 def test_a_leader_of_an_earlier_release_answers_with_an_entry(monkeypatch):
@@ -100,4 +113,29 @@ def test_only_an_accepted_later_append_confirms(later, fields, raft_term, confir
     leader.step()
     assert leader.engine.confirmed_index(check) == (last_index if confirms else None)
     leader.append("n3", 9, (1, 0))
+    assert leader.engine.confirmed_index(check) is None
+
+
+def test_replies_of_a_later_term_do_not_confirm_a_check():
+    leader = SingleEngine()
+    leader.become_leader()
+    check = leader.engine.check_leadership()
+    leader.append("n3", 9, (1, 0))
+    raft_term = leader.become_leader()
+    reply = AppendReply(sequence=check.sequences["n2"] + 1, success=True, next_index=2)
+    leader.deliver("n2", raft_term, append_reply=reply)
+    assert leader.engine.confirmed_index(check._replace(raft_term=raft_term)) is not None
+    assert leader.engine.confirmed_index(check) is None
+
+
+def test_a_leader_that_has_lost_its_majority_confirms_nothing():
+    leader = SingleEngine()
+    raft_term = leader.become_leader()
+    check = leader.engine.check_leadership()
+    leader.step()
+    reply = AppendReply(sequence=check.sequences["n2"] + 1, success=True, next_index=2)
+    leader.deliver("n2", raft_term, append_reply=reply)
+    assert leader.engine.confirmed_index(check) is not None
+    leader.run(0.85)
+    assert leader.engine.status().raft_term == raft_term
     assert leader.engine.confirmed_index(check) is None

@@ -2,7 +2,7 @@
 
 import gc
 from collections.abc import Callable, Collection, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from multiprocessing import get_context
 from pathlib import Path
 from threading import Event, Semaphore
@@ -13,14 +13,16 @@ from coord.system import process_cpu_s
 from tools.sim.checks.overload import overload_options
 from tools.sim.env.rng import SimRandomSource
 from tools.sim.faults.catalog import FAULTS
-from tools.sim.options import Options, maybe_trouble_minority, options_from_config
+from tools.sim.options import Options, maybe_trouble_minority, options_from_config, without_members
 from tools.sim.runner import (
+    QUIET,
     RunResult,
     Simulation,
     disk_options,
     failsafe_options,
     lock_options,
     minority_options,
+    ordinary_options,
     vouching_options,
 )
 
@@ -47,7 +49,10 @@ class Campaign:
     vouching: bool = False
     """Only runs with `Options.always_vouch`."""
 
-    def options(self, seed: str) -> Options | None:
+    def options(self, seed: str) -> Options:
+        return replace(self._draw_options(seed), slow_readings=True)
+
+    def _draw_options(self, seed: str) -> Options:
         if self.failsafe:
             return failsafe_options(seed)
         if self.minority:
@@ -61,7 +66,7 @@ class Campaign:
         if self.vouching:
             return vouching_options(seed)
         if self.config is None:
-            return None
+            return ordinary_options(seed)
         rng = SimRandomSource(f"{seed}/options")
         options = options_from_config(load(self.config), rng, tuple(FAULTS))
         return maybe_trouble_minority(options, rng.child("minority"))
@@ -74,12 +79,19 @@ class Campaign:
         until_s: float | None = None,
         trace: Callable[[str], None] | None = None,
     ) -> RunResult:
+        """A run that passes is followed by a short one with a quiet cluster of the same nodes.
+        Failsafe runs do without, because most have a single node."""
         # Most objects live as long as the run, so frequent garbage collection is wasted time.
         gc.set_threshold(200_000, 20, 100)
         started_s = process_cpu_s()
         simulation = Simulation(seed, self.options(seed), only=only, trace=trace)
         try:
             result = simulation.run(until_s)
+            if not (result.failed or until_s or self.failsafe):
+                options = without_members(simulation.options, QUIET)
+                quiet = Simulation(seed, options, trace=trace).run()
+                result.violations = [f"{QUIET}: {one}" for one in quiet.violations]
+                result.liveness_failures = [f"{QUIET}: {one}" for one in quiet.liveness_failures]
             result.cpu_s = process_cpu_s() - started_s
             return result
         except Exception:

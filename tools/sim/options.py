@@ -124,8 +124,15 @@ class Options:
     """The run ends with this one of `runner.DISK_CHECKS`."""
     upgrade: bool = False
     """The initial nodes begin with a release from before vouching."""
+    slow_readings: bool = False
+    """Now and then, time passes while a clock is read. The run then depends on how often the code
+    reads its clocks, so scenarios and mutants do without."""
+    script: str = ""
+    """The run consists of this one of `runner.SCRIPTS`, and has no members."""
 
     def __str__(self) -> str:
+        if self.script:
+            return f"{len(self.nodes)} nodes without members; script: {self.script}"
         groups = ", ".join(
             f"{g.name}: {g.members} members, {g.spec.slots} slots, lease {g.spec.lease_ms} ms"
             + (f", failsafe {g.spec.failsafe_ms} ms" if g.spec.failsafe_ms else "")
@@ -364,6 +371,21 @@ def draw_brief_outages(time_scale: float, rng: SimRandomSource) -> Options:
         fault_every_s=4 * time_scale,
         faults=BRIEF_OUTAGE_FAULTS,
         brief_outages=True,
+    )
+
+
+def without_members(options: Options, script: str) -> Options:
+    """A run of one script, with the nodes, timing and links of `options`."""
+    return Options(
+        nodes=options.nodes,
+        groups=(),
+        engine=options.engine,
+        time_scale=options.time_scale,
+        delay_ms=options.delay_ms,
+        jitter_ms=options.jitter_ms,
+        duration_s=0,
+        slow_readings=options.slow_readings,
+        script=script,
     )
 
 

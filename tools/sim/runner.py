@@ -6,14 +6,14 @@ from functools import partial
 
 from coord.config.load import DRIFT_MAX_PPM
 from coord.core.ids import GroupName
-from coord.node.coordinator import BARRIER_BIT
 from coord.node.leader.leadership import LeaderPhase
-from coord.node.leader.reads import READ_BIT
 from tools.sim.checks.clocks import check_clocks
 from tools.sim.checks.lock_blocks import check_kept_slots
 from tools.sim.checks.minority import MinorityPhase
 from tools.sim.checks.outage import check_outage
 from tools.sim.checks.overload import OVERLOADS
+from tools.sim.checks.quiet import check_quiet_cluster
+from tools.sim.checks.read_scripts import READ_SCRIPTS
 from tools.sim.checks.rollback import check_rollback
 from tools.sim.checks.safety import SafetyChecker
 from tools.sim.checks.slow_disks import SLOW_DISKS
@@ -50,7 +50,9 @@ from tools.sim.options import (
     maybe_restrict_failover,
     maybe_trouble_minority,
     maybe_use_failsafe,
+    node_names,
     use_locks,
+    without_members,
 )
 from tools.sim.recovery import fill_vacant_slots, find_unrecovered, recovery_timeout_ms, repair_all
 
@@ -71,6 +73,13 @@ DIRECTED_SHARE = 0.4
 TROUBLE_EVERY_LEASES = 0.5
 """Most of these attempts find that no further node may be troubled."""
 DISK_CHECKS: dict[str, Callable[["Simulation"], list[str]]] = {**SLOW_DISKS, **RACES, **OPERATIONS}
+QUIET = "quiet cluster"
+SCRIPTS: dict[str, Callable[["Simulation"], list[str]]] = {
+    QUIET: check_quiet_cluster,
+    **READ_SCRIPTS,
+}
+READ_BURST_MAX = 3
+"""Reads in a burst begin about a message's delay apart, so they overlap each other's checks."""
 
 
 @dataclass(slots=True)
@@ -174,6 +183,13 @@ def disk_options(seed: str, check: str = "") -> Options:
     )
 
 
+def script_options(seed: str, script: str, voters: int = 0) -> Options:
+    """A run of one of `SCRIPTS` at the default timing. With `voters` 0, their number is drawn."""
+    options = without_members(minority_options(seed), script)
+    names = node_names((voters or len(options.nodes)) + 2)
+    return replace(options, nodes=names[:-2], spares=names[-2:])
+
+
 def failsafe_options(seed: str) -> Options:
     """A run of a `--failsafe` campaign."""
     options, rng = dense_failsafe_options(seed), SimRandomSource(f"{seed}/directed run")
@@ -205,7 +221,7 @@ class Simulation:
             else {**FAULTS, **EXTRA_FAILSAFE_FAULTS, **EXTRA_VOUCHING_FAULTS}
         )
         self.seed = seed
-        self.world = World()
+        self.world = World(root.child("readings") if self.options.slow_readings else None)
         self.world.environment = lambda: bind_to_simulator(self.options.time_scale)
         self.rng = root.child("start")
         self.machines: dict[str, MachineClock] = {}
@@ -341,13 +357,15 @@ class Simulation:
         self.start()
         for fault in self.planned:
             self.world.at(fault.at_us, lambda fault=fault: self._inject(fault))  # type: ignore[misc]
-        if not self.options.failsafe_only:
-            self._start_read()
+        if not (self.options.failsafe_only or self.options.script):
+            self._start_reads(self._root.child("reads"))
         violations = self.checker.violations
         end_s = min(until_s or 1e9, self.options.duration_s)
         self.world.run_until(int(end_s * SECOND), violations)
         result = RunResult(seed=self.seed, sparse_faults=self.options.sparse_faults)
-        if not violations and until_s is None:
+        if self.options.script:
+            result.liveness_failures = SCRIPTS[self.options.script](self)
+        elif not violations and until_s is None:
             result.liveness_failures = self._recover(violations)
             if self._workload and not (
                 violations or result.liveness_failures or self.options.excess_drift
@@ -477,12 +495,14 @@ class Simulation:
             previous, problems = problems, find_unrecovered(self)
         return problems or previous
 
-    def _start_read(self) -> None:
-        """Starts a linearizable read at a random node, and schedules the next one."""
-        rng = self._root.child(f"read {self.world.now_us}")
-        node = rng.one_of(self.nodes)
-        node.read(BARRIER_BIT | READ_BIT | self.world.now_us, self.checker.last_applied)
-        self.world.after(rng.between(0.2, 4) * self.options.time_scale * SECOND, self._start_read)
+    def _start_reads(self, rng: SimRandomSource) -> None:
+        """Starts a burst of linearizable reads, and schedules the next one."""
+        node, after_ms = rng.one_of(self.nodes), 0.0
+        for _ in range(rng.integer(1, READ_BURST_MAX)):
+            self.world.after(after_ms * MS, node.read)
+            after_ms += rng.between(0, 2) * (self.network.delay_ms + self.network.jitter_ms)
+        pause_s = rng.between(0.2, 4) * self.options.time_scale
+        self.world.after(pause_s * SECOND, partial(self._start_reads, rng))
 
     # ---- for faults ----
 

@@ -321,7 +321,7 @@ class Scenario:
 
 
 def _describe_primary(member: SimMember) -> str:
-    mode = ", in failsafe mode" if member.tracker.in_failsafe(member.clock.member_ms()) else ""
+    mode = ", in failsafe mode" if member.tracker.in_failsafe(member.clock.peek_member_ms()) else ""
     return f"{member.name} (term {member.primary_terms()[0]}{mode})"
 
 

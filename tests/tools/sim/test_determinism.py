@@ -8,6 +8,7 @@ from functools import cache
 
 import pytest
 
+from tools.sim.campaign import Campaign
 from tools.sim.runner import Simulation
 
 pytestmark = pytest.mark.slow
@@ -17,7 +18,7 @@ SEED = "105"
 
 def beginning_of(seed: str) -> list[str]:
     lines: list[str] = []
-    Simulation(seed, trace=lines.append).run(until_s=5)
+    Campaign().run(seed, until_s=5, trace=lines.append)
     return lines
 
 
@@ -25,7 +26,7 @@ def beginning_of(seed: str) -> list[str]:
 def record_of(seed: str) -> list[str]:
     """The trace, every state digest and the number of events."""
     lines: list[str] = []
-    simulation = Simulation(seed, trace=lines.append)
+    simulation = Simulation(seed, Campaign().options(seed), trace=lines.append)
     simulation.run()
     lines += [f"{index} {digest.hex()}" for index, digest in simulation.checker.digests.items()]
     return [*lines, str(simulation.world.events)]
@@ -52,6 +53,14 @@ def test_a_run_does_not_depend_on_the_hash_seed() -> None:
 
 def test_another_seed_gives_another_run() -> None:
     assert beginning_of("105") != beginning_of("109")
+
+
+def test_a_trace_does_not_change_the_run() -> None:
+    """It would if it read a clock."""
+    runs = [Simulation(SEED, Campaign().options(SEED), trace=one) for one in (None, [].append)]
+    for run in runs:
+        run.run(until_s=5)
+    assert len({(run.world.events, run.world.readings_left) for run in runs}) == 1
 
 
 def test_a_shortened_run_is_a_prefix_of_the_full_run() -> None:

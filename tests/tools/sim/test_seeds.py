@@ -12,7 +12,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("seed", ["109", "112", "126", "134"])
 def test_the_run_is_safe_and_recovers(seed: str) -> None:
-    result = Simulation(seed).run()
+    result = Campaign().run(seed)
     assert result.violations == []
     assert result.liveness_failures == []
     assert result.faults > 50

@@ -11,6 +11,7 @@ from coord.core import receipts
 from coord.core.commands import Note
 from coord.node.receipts import Shown
 from coord.store.v1 import peer_pb2
+from tools.sim.checks.reads import ReadChecker
 from tools.sim.checks.vouching import VouchingChecker
 from tools.sim.cluster.node import SimNode
 from tools.sim.env.clock import MS
@@ -24,7 +25,10 @@ ELECTIONS_MAX = 40
 class _Unchecked:
     """The watcher of the copy, whose log is meant to differ."""
 
+    last_applied = 0
+
     def __init__(self, sim: FaultContext) -> None:
+        self.reads = ReadChecker(sim.world, self.fail)
         self.vouching = VouchingChecker(sim.world, self.fail, excess_drift=False)
 
     def fail(self, *arguments: object, **named: object) -> None:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 from coord.core import invariants
 from coord.core.claims import original_id
-from coord.core.events import Answered, Ended, Event, Moved, Opened, Renewed, SlotsChanged
+from coord.core.events import Answered, Ended, Event, Moved, Opened, Passed, Renewed, SlotsChanged
 from coord.core.ids import GroupName, SessionId, SlotIndex
 from coord.core.schedule import Appointment
 from coord.core.state import Cause, Outcome, State
@@ -29,6 +29,7 @@ from tools.sim.checks.elections import ElectionChecker
 from tools.sim.checks.failsafe import FailsafeChecker
 from tools.sim.checks.grants import GrantChecker
 from tools.sim.checks.outcomes import OutcomeChecker
+from tools.sim.checks.reads import ReadChecker
 from tools.sim.checks.vouching import VouchingChecker
 from tools.sim.cluster.identity import DAMAGED, ROLLED_BACK
 from tools.sim.cluster.member import SimMember
@@ -95,6 +96,7 @@ class SafetyChecker:
     grants: GrantChecker = field(init=False)
     failsafe: FailsafeChecker = field(init=False)
     outcomes: OutcomeChecker = field(init=False)
+    reads: ReadChecker = field(init=False)
     vouching: VouchingChecker = field(init=False)
     _elections: ElectionChecker = field(init=False)
 
@@ -105,6 +107,7 @@ class SafetyChecker:
         )
         self.vouching = VouchingChecker(self.world, self.fail, excess_drift=self.excess_drift)
         self.outcomes = OutcomeChecker(self.fail)
+        self.reads = ReadChecker(self.world, self.fail)
         self._elections = ElectionChecker(self.fail)
 
     def fail(self, violation: str) -> None:
@@ -224,6 +227,8 @@ class SafetyChecker:
                     self.outcomes.applied(request_id, outcome)
                     if self._outcomes.setdefault(request_id, outcome) != outcome:
                         self.fail(f"request '{request_id}' was applied twice")
+                case Passed(tokens):
+                    self.reads.committed(tokens)
                 case Ended(session, Cause.EXPIRED, _) if not self.rollback_unnoticed:
                     self.expired += 1
                     if self.brief_outages:
@@ -330,7 +335,8 @@ class SafetyChecker:
                 self._last_authority[member.host] = (member.lease_end_us(), before)
             return
         self._last_authority[member.host] = (member.lease_end_us(), terms)
-        if ended_us <= self.world.now_us and (resumed := before.items() & terms.items()):
+        # The lease may have ended after the member read its clock, in this very event.
+        if ended_us <= self.world.event_began_us and (resumed := before.items() & terms.items()):
             self.fail(f"{member.name} resumed {sorted(resumed)} after its lease had expired")
         for other in () if self.excess_drift else self.members:
             if other is member or other.group != member.group:

@@ -6,6 +6,7 @@ from coord.core.commands import SetNodes
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import NO_REPORT
 from coord.core.state import Session
+from tools.sim.checks.script import ScriptFailed, Steps
 from tools.sim.cluster.member import SimMember
 from tools.sim.cluster.node import SimNode
 from tools.sim.env.clock import MS
@@ -15,11 +16,7 @@ DELAY_MS = 100
 """Of messages between two nodes. It causes no election."""
 
 
-class _Failed(Exception):
-    """Ends a script with a liveness failure."""
-
-
-class Script:
+class Script(Steps):
     """Has one group. `leader` is the first leader, and `asker` and `voter` are two other nodes."""
 
     primary: SimMember
@@ -28,34 +25,20 @@ class Script:
     def __init__(self, sim: FaultContext) -> None:
         leader = sim.leader()
         assert leader is not None
-        self.sim, self.leader = sim, leader
+        super().__init__(sim)
+        self.leader = leader
         self.asker, self.voter, *_ = (node for node in sim.nodes if node is not leader)
         self._lease_ms = sim.options.groups[0].spec.lease_ms
         self._sequence = 1000
         """Above those of the member's own heartbeats."""
         self.find_primary()
 
-    def run(self, span_ms: float) -> None:
-        world = self.sim.world
-        world.run_until(world.now_us + int(span_ms * MS), self.sim.checker.violations)
-        self.require("safety", not self.sim.checker.violations)
-
-    def require(self, what: str, condition: object) -> None:
-        if not condition:
-            raise _Failed(f"the script expected {what}")
-
     def require_term(self) -> None:
         self.require("the primary to keep its term", self.primary.primary_terms() == self._terms)
 
     def wait_for(self, what: str, condition: Callable[[], object], *, leases: float = 3) -> None:
-        self._run_until(condition, leases * self._lease_ms, step_ms=1)
+        self.run_until(condition, leases * self._lease_ms, step_ms=1)
         self.require(what, condition())
-
-    def _run_until(self, condition: Callable[[], object], span_ms: float, step_ms: int) -> None:
-        for _ in range(int(span_ms / step_ms)):
-            if condition():
-                return
-            self.run(step_ms)
 
     def find_primary(self) -> None:
         """Waits for one, and for its renewal."""
@@ -69,7 +52,7 @@ class Script:
                         return True
             return False
 
-        self._run_until(find, 3 * self.sim.options.settings.lease_max_ms, DELAY_MS)
+        self.run_until(find, 3 * self.sim.options.settings.lease_max_ms, DELAY_MS)
         self.require("a primary", find())
         self.run(self._lease_ms)
 
@@ -131,6 +114,6 @@ def run_script(steps: Callable[[Script], None], sim: FaultContext) -> list[str]:
         script = Script(sim)
         steps(script)
         script.run(2 * script.session.ttl_ms)
-    except _Failed as failure:
+    except ScriptFailed as failure:
         return [str(failure)]
     return sim.checker.vouching.find_unapplied((sim.leader() or script.leader).replica.state)

@@ -23,15 +23,15 @@ from tools.sim.cluster.lock_blocks import LongBlock
 from tools.sim.cluster.node import SimNode
 from tools.sim.cluster.streams import SimNodes
 from tools.sim.cluster.witness import SimReporter, resume_witness
-from tools.sim.env.clock import MS, MachineClock, World
+from tools.sim.env.clock import MS, SLOW_READING_MAX_US, MachineClock, World
 from tools.sim.env.kernel import Killed, SimKernel, current
 from tools.sim.env.network import Network
 from tools.sim.env.rng import SimRandomSource
 
 OPEN_RETRY_S = 0.45
 OPEN_TIMEOUT_MS = 30_000
-DEMOTE_LATE_MS = 3
-"""Timers are rounded to milliseconds."""
+DEMOTE_LATE_MS = 3 + 4 * SLOW_READING_MAX_US // MS
+"""Timers are rounded to milliseconds, and a few readings of the clock may be slow."""
 SLOW_START_SHARE = 0.1
 """In this share of promotions, `on_promote` takes up to a lease."""
 ZONES = ("east", "west")
@@ -247,18 +247,18 @@ class SimMember:
         if self.clock.paused or self.world.now_us < self._unchecked_until_us:
             return {}
         authority = self.tracker.authority
-        return dict(authority.terms) if self.clock.member_ms() < authority.until_ms else {}
+        return dict(authority.terms) if self.clock.peek_member_ms() < authority.until_ms else {}
 
     def kept_terms(self) -> dict[int, int]:
         """As `primary_terms`, for a lock's block, which may have lost its first term."""
         if not self._block or self.clock.paused or self.world.now_us < self._unchecked_until_us:
             return {}
-        return self._block.kept_terms(self.clock.member_ms())
+        return self._block.kept_terms(self.clock.peek_member_ms())
 
     def work(self) -> object:
         """What it runs as primary, also while checks are skipped. False if it runs nothing."""
         authority = self.tracker.authority
-        return self.clock.member_ms() < authority.until_ms and dict(authority.terms)
+        return self.clock.peek_member_ms() < authority.until_ms and dict(authority.terms)
 
     def lease_end_us(self) -> int:
         """The true time at which its lease ends unless it is renewed."""
@@ -275,7 +275,7 @@ class SimMember:
     def extended_until_us(self) -> int:
         """The true time at which its term ends, if promises have moved that. Otherwise 0."""
         authority = self.tracker.authority
-        floor_ms = max(self.tracker._deadline or 0, self.clock.member_ms())
+        floor_ms = max(self.tracker._deadline or 0, self.clock.peek_member_ms())
         if authority.terms and authority.until_ms > floor_ms:
             until_us = self.clock.true_us_at_member_ms(authority.until_ms)
             return until_us if until_us > self.world.now_us else 0  # After an unnoticed pause.
@@ -388,7 +388,7 @@ class SimMember:
     def _demoted(self, grant: Grant) -> "asyncio.Future[None]":
         if not current().alive:
             raise Killed
-        late_ms = self.clock.member_ms() - self.tracker.authority.until_ms
+        late_ms = self.clock.peek_member_ms() - self.tracker.authority.until_ms
         # Timers follow a jump of the clock at their next poll.
         jumped_us = max(self._thawed_us, self.clock.jumped_us)
         poll_us = self.clock.true_span_us((2 * POLL_MS * self.time_scale + DEMOTE_LATE_MS) * MS)

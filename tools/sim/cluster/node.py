@@ -1,13 +1,13 @@
 """A simulated coordinator node: the real replica, engine and journal in a modelled I/O loop."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from math import inf
 from typing import Protocol
 
 from coord.core.commands import Command
 from coord.core.events import Answered, Event, Passed
-from coord.core.ids import NodeName, SessionId
+from coord.core.ids import LogIndex, NodeName, SessionId
 from coord.core.levels import FEATURE_LEVEL, VOUCHING_LEVEL
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import Report
@@ -20,6 +20,9 @@ from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.storage.journal import Journal
 from coord.errors import ConfigError, CoordError, StorageError
 from coord.interfaces import NodeMs
+from coord.node.coordinator import BARRIER_BIT
+from coord.node.leader.proposer import Origin
+from coord.node.leader.reads import READ_BIT, Reads
 from coord.node.replica import Replica, SnapshotJob
 from coord.node.vouching.exchange import Acks
 from coord.node.vouching.slow_disks import SlowDisks
@@ -28,6 +31,7 @@ from coord.server.member.last_holders import LastHolders
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import encode_state
+from tools.sim.checks.reads import ReadChecker
 from tools.sim.checks.vouching import Taken, VouchingChecker
 from tools.sim.cluster.checked_planner import CheckedPlanner
 from tools.sim.cluster.identity import ACTIVE, DAMAGED, SPARE, SimIdentity
@@ -46,8 +50,13 @@ NOTICE_US = 200
 """The delay before a node handles input, at time scale 1. Input within it is batched."""
 READ_MS = 3
 """The time a thawed process takes to read its backlog."""
-STEPS_MAX = 400
-"""More steps than this in one second without any input count as a busy loop."""
+WAKEUPS_MAX = 400
+WAKEUPS_PER_INPUT = 4
+"""A node is in a busy loop if it wakes that often in a second, beyond what its input explains."""
+WAKEUP_MIN_US = 50
+"""The delay of a step or tick that is due at once."""
+IMMEDIATE_MAX = 10
+"""A node is also in a busy loop if this many in a row are due at once, and do no work."""
 SYNC_MS = 0.5
 OLD_LEVEL = 12
 """The feature level of release 0.4.0."""
@@ -56,7 +65,9 @@ OLD_LEVEL = 12
 class NodeWatcher(Protocol):
     """Receives the lifecycle events and applied entries of all nodes."""
 
+    reads: ReadChecker
     vouching: VouchingChecker
+    last_applied: int
 
     def fail(self, violation: str) -> None: ...
 
@@ -72,9 +83,10 @@ class NodeWatcher(Protocol):
 
 
 class WatchedReplica(Replica):
-    """The real replica, with a callback for each applied entry."""
+    """The real replica, with callbacks for each applied entry and each read that it confirms."""
 
     on_applied: Callable[[Entry, Sequence[Event]], None]
+    on_confirmed: Callable[[list[int], LogIndex], None]
     # All nodes apply the same entries, and commands are immutable, so they share one decode cache.
     decode = staticmethod(lru_cache(10_000)(decode_command))
 
@@ -86,6 +98,17 @@ class WatchedReplica(Replica):
         events = super()._apply(entry)
         self.on_applied(entry, events)
         return events
+
+    def _answer_reads(self, events: list[Event]) -> None:
+        if (reads := self.leader.reads) and "take_confirmed" not in vars(reads):
+            reads.take_confirmed = partial(self._take_confirmed, reads)  # type: ignore[method-assign]
+        super()._answer_reads(events)
+
+    def _take_confirmed(self, reads: Reads) -> list[tuple[Origin, list[int], LogIndex]]:
+        confirmed = Reads.take_confirmed(reads)
+        for _, tokens, index in confirmed:
+            self.on_confirmed(tokens, index)
+        return confirmed
 
 
 class NoFastDisks(SlowDisks):
@@ -169,13 +192,16 @@ class SimNode:
         self._step_due_us: float = inf
         """Before this time, it wakes only for ticks."""
         self._idle_since_ms = -1
-        self._idle_steps, self._idle_steps_since_us = 0, 0
+        self.steps = self.wakeups = 0
+        """Of all its processes. It wakes for each step and each tick."""
+        self._excess_wakeups = self._excess_since_us = 0
+        """The wake-ups since that time that no input explains."""
+        self._immediate = 0
+        """The wake-ups since the last input or work that were due at once."""
         self._led_term = 0
         self.thawed_us = 0
         self._unread: list[Callable[[], None]] = []
         self._callbacks: dict[str, Callable[[Outcome | CoordError], None]] = {}
-        self._reads: dict[int, int] = {}
-        """Pending reads: token -> the lowest index that the result must reflect."""
         network.add(self)
 
     @property
@@ -198,7 +224,7 @@ class SimNode:
         self.frozen = self._busy = False
         self._next_step_us = self._idle_since_ms = -1
         self._led_term = 0
-        self._unread, self._callbacks, self._reads = [], {}, {}
+        self._unread, self._callbacks = [], {}
         self.waiters = Waiters()
         try:
             self._load()
@@ -254,6 +280,7 @@ class SimNode:
             self.replica.vouching.disks = NoFastDisks(self.name, self.engine.poll_ms)
         self.replica.scale_timeouts(options.time_scale)
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
+        self.replica.on_confirmed = self._check_confirmation
         self.replica.leader.context.new_planner = partial(CheckedPlanner, fail=self._watcher.fail)
         self.replica.start()
         self.identity.join_guard.set_roster_from_log(*self.engine.roster)
@@ -280,6 +307,7 @@ class SimNode:
     def _die(self) -> None:
         self.alive = self.frozen = False
         self._generation += 1
+        self._watcher.reads.forget(self.name)
         self._network.died(self.name)
 
     def freeze(self, *, machine: bool) -> None:
@@ -320,7 +348,8 @@ class SimNode:
 
     def wake(self) -> None:
         """Schedules a step, because input has arrived."""
-        self._idle_steps = 0
+        self._excess_wakeups = max(0, self._excess_wakeups - WAKEUPS_PER_INPUT)
+        self._immediate = 0
         if self.alive:
             self._schedule_step(self._world.now_us + self._notice_us)
 
@@ -330,9 +359,10 @@ class SimNode:
 
     def _schedule_tick(self) -> None:
         self._idle_since_ms = self.clock.node_ms()
-        now_us = self._world.now_us
-        wait_us = min(self.replica.tick_in_ms(SLEEP_MS) * MS, self._step_due_us - now_us)
-        self._schedule_wakeup(now_us + int(max(50, wait_us)))
+        tick_us, now_us = self.replica.tick_in_ms(SLEEP_MS) * MS, self._world.now_us
+        wait_us = min(tick_us, self._step_due_us - now_us)
+        self._immediate = self._immediate + 1 if wait_us <= WAKEUP_MIN_US else 0
+        self._schedule_wakeup(now_us + int(max(WAKEUP_MIN_US, wait_us)))
 
     def _schedule_wakeup(self, when_us: int) -> None:
         if self._next_step_us < 0 or when_us < self._next_step_us:
@@ -355,6 +385,7 @@ class SimNode:
                 self._schedule_tick()
                 return
             self._step_due_us = inf
+            self.steps += 1
             ready = self.replica.step()
             for peer, message in ready.early:
                 self._network.send(self.name, peer, peer_pb2.Envelope(raft=message))
@@ -405,18 +436,26 @@ class SimNode:
             self._idle_since_ms = -1
 
     def _check_busy_loop(self) -> None:
-        self._idle_steps += 1
-        if self._idle_steps == 1 or self._world.now_us - self._idle_steps_since_us > SECOND:
-            self._idle_steps, self._idle_steps_since_us = 1, self._world.now_us
-        elif self._idle_steps > STEPS_MAX:
+        self.wakeups += 1
+        self._excess_wakeups += 1
+        if self._excess_wakeups == 1 or self._world.now_us - self._excess_since_us > SECOND:
+            self._excess_wakeups, self._excess_since_us = 1, self._world.now_us
+        elif self._excess_wakeups > WAKEUPS_MAX:
             self._watcher.fail(
-                f"{self.name} is in a busy loop: {STEPS_MAX} steps in a second without input"
+                f"{self.name} is in a busy loop: {WAKEUPS_MAX} wake-ups in a second without input"
+            )
+        if self._immediate > IMMEDIATE_MAX:
+            self._watcher.fail(
+                f"{self.name} is in a busy loop: {IMMEDIATE_MAX} times in a row it asked to run "
+                "again at once, and had no work"
             )
 
     def _finish(self, ready: Ready) -> None:
         effects = self.replica.finish(ready)
         for peer, envelope in effects.outbox:
             self._network.send(self.name, peer, envelope)
+        if ready.must_sync or ready.committed:
+            self._immediate = 0
         state = self.replica.state
         if state.feature_level > self.feature_level:
             self._watcher.fail(f"{self.name} is too old for feature level {state.feature_level}")
@@ -440,7 +479,7 @@ class SimNode:
         self.waiters.close_unknown(effects.unknown_sessions)
         if effects.snapshot_job is not None:
             self._save(effects.snapshot_job)
-        due_us = self._world.now_us + max(50, self.replica.due_in_ms() * MS)
+        due_us = self._world.now_us + max(WAKEUP_MIN_US, self.replica.due_in_ms() * MS)
         self._step_due_us = min(self._step_due_us, due_us)
         self._schedule_tick()
 
@@ -564,23 +603,23 @@ class SimNode:
         """Handles a client message now, or when the process thaws."""
         self._handle(lambda: call(self))
 
-    def read(self, token: int, newest: int) -> None:
-        """Starts a linearizable read, whose result must reflect index `newest`."""
+    def read(self) -> None:
+        """Starts a linearizable read, which never times out."""
+        reads = self._watcher.reads
+        token = BARRIER_BIT | READ_BIT | next(reads.numbers)
 
-        def confirm() -> None:
-            self._reads[token] = newest
+        def begin() -> None:
+            reads.began(token, self.name, self._watcher.last_applied)
             self.replica.read_barrier(token)
 
-        self._handle(confirm)
+        self._handle(begin)
 
-    def _check_reads(self, tokens: Iterable[int]) -> None:
-        for token in tokens:
-            newest = self._reads.pop(token, 0)
-            if self.replica.state.applied < newest:
-                self._watcher.fail(
-                    f"a read at {self.name} was served from index {self.replica.state.applied}, "
-                    f"although {newest} was applied before the read started"
-                )
+    def _check_confirmation(self, tokens: list[int], index: LogIndex) -> None:
+        heard_us = [
+            inf if name == self.name else self._network.heard_us.get((name, self.name), 0)
+            for name, _ in self.engine.roster[0].voters
+        ]
+        self._watcher.reads.confirmed(self.name, tokens, index, heard_us)
 
     def _complete_requests(self, events: Sequence[Event]) -> None:
         for event in events:
@@ -588,4 +627,4 @@ class SimNode:
                 case Answered(request_id, outcome) if request_id in self._callbacks:
                     self._callbacks.pop(request_id)(outcome)
                 case Passed(tokens):
-                    self._check_reads(tokens)
+                    self._watcher.reads.passed(self.name, tokens, self.replica.state.applied)

@@ -90,7 +90,7 @@ class Workload:
             samples = self._samples[plan.name, slot, term]
             while samples and samples[0][0] < sent_ms:
                 self._checker.acknowledged[plan.name, slot, term] = samples.popleft()[1]
-            samples.append((member.clock.member_ms(), member.report.progress))
+            samples.append((member.clock.peek_member_ms(), member.report.progress))
 
     def _set_promotable(self, plan: GroupOptions, primary: SimMember) -> None:
         """Records the promotable standbys, which the log format calls "heirs"."""

@@ -10,22 +10,35 @@ from coord.core import pauses
 from coord.core.pauses import HostOffset
 from coord.interfaces import MemberMs, NodeMs
 from coord.system.host_clock import HostClock, PauseMeter
+from tools.sim.env.rng import SimRandomSource
 
 Call = Callable[[], object]
 
 SECOND = 1_000_000
 MS = 1_000
 """True (simulated) time is counted in whole microseconds."""
+READING_S = 1e-9
+"""Each reading of `engine_s` is at least this much later than the one before."""
+SLOW_READING_EVERY = 500
+SLOW_READING_MAX_US = 1500
+"""Above a millisecond, so that the clocks with that resolution advance too."""
 
 
 class World:
     """The event queue and true time of a run.
 
-    Events with the same time run in the order in which they were scheduled.
+    Events with the same time run in the order in which they were scheduled. An event takes no time,
+    except in a slow reading of a clock. The events that become due meanwhile run late.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, slow_readings: SimRandomSource | None = None) -> None:
+        """`slow_readings` draws which readings are slow. None: no reading is."""
         self.now_us = 0
+        self.readings_left = 1 if slow_readings else -1
+        """Each reading of a clock lowers it by one. The one that reaches 0 is slow."""
+        self._slow_readings = slow_readings
+        self._delayed = (-1, 0)
+        """The last event with a slow reading, and when it began."""
         self.events = 0
         self._queue: list[tuple[int, int, Call]] = []
         self._count = 0
@@ -57,6 +70,18 @@ class World:
     def after(self, delay_us: float, call: Call) -> None:
         self.at(self.now_us + int(delay_us), call)
 
+    @property
+    def event_began_us(self) -> int:
+        event, began_us = self._delayed
+        return began_us if event == self.events else self.now_us
+
+    def delay_reading(self) -> None:
+        """Lets time pass before a clock is read, as when a process is preempted."""
+        assert self._slow_readings is not None
+        self._delayed = (self.events, self.event_began_us)
+        self.now_us += self._slow_readings.integer(1, SLOW_READING_MAX_US)
+        self.readings_left = self._slow_readings.integer(1, 2 * SLOW_READING_EVERY)
+
     def run_until(self, end_us: int, violations: Sequence[str] = ()) -> None:
         """Runs events up to `end_us`, or until `violations` is not empty."""
         self._violations = violations
@@ -68,7 +93,9 @@ class World:
         blocking event is in progress at that time."""
         queue, heappop, violations = self._queue, heapq.heappop, self._violations
         while queue and queue[0][0] <= end_us and not violations:
-            self.now_us, _, call = heappop(queue)
+            due_us, _, call = heappop(queue)
+            if due_us > self.now_us:
+                self.now_us = due_us
             self.events += 1
             call()
         if not violations:
@@ -124,7 +151,8 @@ class MachineClock:
         added_us, taken_us = self._slew_us()
         self._boot_us = with_suspends_us + added_us - taken_us
         self._node_us, self._member_us = raw_us - taken_us, with_suspends_us + added_us
-        self._engine_s = (raw_us + added_us - taken_us) / SECOND
+        if (engine_s := (raw_us + added_us - taken_us) / SECOND) > self._engine_s:
+            self._engine_s = engine_s
 
     def _slew_us(self) -> tuple[int, int]:
         since_us, added_us, taken_us = self._slewed
@@ -180,19 +208,31 @@ class MachineClock:
         def settle() -> None:
             """What the next tick has not shown is never counted."""
             if until_us == self.paused_until_us and not self.suspended:
-                self.member_ms()
+                self.peek_member_ms()
                 self.unnoticed_us = 0
 
         self._world.after(1.5 * self.rtc.resolution_us if self.rtc else 0, settle)
 
     # ---- what the product reads ----
 
-    def node_ms(self) -> NodeMs:
-        if self._read_at_us != self._world.now_us:
+    def _take_reading(self) -> None:
+        world = self._world
+        world.readings_left -= 1
+        if not world.readings_left:
+            world.delay_reading()
+        if self._read_at_us != world.now_us:
             self._read()
+
+    def node_ms(self) -> NodeMs:
+        self._take_reading()
         return NodeMs(self._node_us // MS)
 
     def member_ms(self) -> MemberMs:
+        self._take_reading()
+        return self.peek_member_ms()
+
+    def peek_member_ms(self) -> MemberMs:
+        """For checkers: a reading that is never slow."""
         if self._read_at_us != self._world.now_us:
             self._read()
         if self.pauses and not self.paused and (lost_ms := self.pauses.lost_ms()) != self._lost_ms:
@@ -201,8 +241,13 @@ class MachineClock:
         return MemberMs(self._member_us // MS + self._lost_ms)
 
     def engine_s(self) -> float:
-        if self._read_at_us != self._world.now_us:
+        world = self._world  # As `_take_reading`. A call would slow every run by some percent.
+        world.readings_left -= 1
+        if not world.readings_left:
+            world.delay_reading()
+        if self._read_at_us != world.now_us:
             self._read()
+        self._engine_s += READING_S
         return self._engine_s
 
     def wall_ms(self) -> int:
@@ -232,7 +277,8 @@ class MachineClock:
 
     def true_us_after_node_ms(self, duration_ms: int) -> int:
         """The earliest true time at which `node_ms` has advanced so far. Only for checkers."""
-        span_us = (self.node_ms() + duration_ms) * MS - self._node_us
+        self._read()
+        span_us = (self._node_us // MS + duration_ms) * MS - self._node_us
         return self._world.now_us + int(span_us / self._rate(0))
 
     def true_us_at_member_ms(self, reading_ms: int) -> int:

@@ -116,6 +116,8 @@ class Network:
         self.lossy_paths: set[tuple[str, str]] = set()
         """The next message of `deliver_unordered` in this direction is lost."""
         self._arrived_us: dict[tuple[str, str], int] = {}
+        self.heard_us: dict[tuple[NodeName, NodeName], int] = {}
+        """When the newest message was sent that has arrived in a direction of a link."""
         self._on_death: dict[NodeName, list[Callable[[], None]]] = {}
 
     def address_of(self, node: NodeName) -> str:
@@ -212,15 +214,16 @@ class Network:
         number = self._links.get(pair)
         if number is None:
             return
+        sent_us = self._world.now_us
 
         def arrive() -> None:
             if self._links.get(pair) == number:
-                self._hosts[end].receive(start, envelope)
+                self._hand_over(start, end, envelope, sent_us)
 
         if self.stale_replies is not None:
             stale = self.stale_replies.previous_reply(start, end, envelope)
             if stale is not None:
-                self.deliver(end, start, lambda: self._hosts[start].receive(end, stale))
+                self.deliver(end, start, partial(self._hand_over, end, start, stale, sent_us))
         if self.reorder_rate and self._rng.happens(self.reorder_rate):
             late_us = (self.delay_ms + self.jitter_ms) * MS * 100 * self._rng.fraction() ** 3
             late_us += self.path_delays_ms.get((start, end), 0) * MS  # No copy is faster than that.
@@ -228,6 +231,13 @@ class Network:
             if self._rng.happens(0.5):
                 return
         self.deliver(start, end, arrive, queued_us=self._enqueue((start, end), envelope))
+
+    def _hand_over(
+        self, start: NodeName, end: NodeName, envelope: peer_pb2.Envelope, sent_us: int
+    ) -> None:
+        if sent_us > self.heard_us.get(path := (start, end), 0):
+            self.heard_us[path] = sent_us
+        self._hosts[end].receive(start, envelope)
 
     def _enqueue(self, path: tuple[str, str], envelope: peer_pb2.Envelope) -> int:
         """Returns the time until the message's last byte has left."""

@@ -77,7 +77,7 @@ def _is_undisturbed(sim: FaultContext, group: Target) -> bool:
     return group.primary is not None and all(
         one.host == one.name
         and _is_connected(sim, one)
-        and one.clock.member_ms() < one.tracker.authority.until_ms
+        and one.clock.peek_member_ms() < one.tracker.authority.until_ms
         for one in group.members
     )
 

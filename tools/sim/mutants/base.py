@@ -10,7 +10,7 @@ from tools.sim.env.rng import SimRandomSource
 from tools.sim.faults.catalog import FAULTS
 from tools.sim.options import GroupOptions, Options, draw_brief_outages, draw_options, node_names
 from tools.sim.patches import Patches
-from tools.sim.runner import dense_failsafe_options, disk_options, minority_options
+from tools.sim.runner import dense_failsafe_options, disk_options, minority_options, script_options
 
 MEMBERS = ("freeze_member", "isolate_member", "kill_member", "slow_network", "freeze_node")
 HANDOVERS = ("operator_moves_a_slot", "operator_drains", "member_reports_unhealthy", "slow_network")
@@ -65,6 +65,8 @@ class Mutant:
     """Use this run of an `--overload` campaign. No other field applies."""
     disk_check: str = ""
     """Use a run with only this one of `runner.DISK_CHECKS`. No other field applies."""
+    script: str = ""
+    """Use a run of this one of `runner.SCRIPTS`. `nodes` applies."""
     clock_lease_ms: int = 0
     """Use only the phase with disturbed clocks, at this lease. `agents` applies."""
     rollback: bool = False
@@ -76,6 +78,8 @@ class Mutant:
             return overload_options(seed, self.overload)
         if self.disk_check:
             return disk_options(seed, self.disk_check)
+        if self.script:
+            return script_options(seed, self.script, self.nodes)
         if self.failsafe:
             return self._failsafe_options(seed)
         if self.rollback:

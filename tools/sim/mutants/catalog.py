@@ -26,8 +26,10 @@ from tools.sim.mutants import (
     node,
     overload,
     raft,
+    reads,
     receipts,
     settings,
+    timers,
     vouching,
 )
 from tools.sim.mutants.base import Mutant
@@ -46,6 +48,8 @@ MODULES = (
     member,
     core,
     node,
+    reads,
+    timers,
     clusters,
     receipts,
     raft,

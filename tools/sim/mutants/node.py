@@ -9,14 +9,12 @@ from coord.core.events import GroupChanged
 from coord.core.ids import MonoMs
 from coord.core.leases import LeaseClock
 from coord.core.vouching import Consents
-from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer
 from coord.node.pending import PendingRequests, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
-from tools.sim.cluster.node import SimNode
 from tools.sim.mutants.base import mutant
 from tools.sim.mutants.vouching import ignore_change
 from tools.sim.patches import Original, Patches
@@ -203,21 +201,6 @@ def sent_before_synced(patches: Patches) -> None:
         return ready
 
     patches.wrap(Stepper, "step", step)
-
-
-@mutant("a linearizable read waits for a barrier", faults=("slow_network", "isolate_node"))
-def reads_at_once(patches: Patches) -> None:
-    def read(_: Original, self: SimNode, token: int, newest: int) -> None:
-        if self.running:
-            self._reads[token] = newest
-            self._check_reads([token])
-
-    patches.wrap(SimNode, "read", read)
-
-
-@mutant("a majority confirms the leader of a read", faults=("slow_network", "isolate_node"))
-def leader_trusts_itself(patches: Patches) -> None:
-    patches.replace(Replicator, "is_confirmed", lambda self, _: self.core.is_leader())
 
 
 @mutant(
