@@ -3,6 +3,7 @@ import type { Report, SessionRequest } from '../messages'
 import { within } from '../signals'
 import type { Remote } from './remote'
 import { Session } from './session'
+import { Surveys } from './surveys'
 
 /** How long a release is repeated, and how long `close` waits for it. */
 const RELEASE_MS = 60_000
@@ -12,12 +13,15 @@ const MAX_RELEASING = 4096
 
 /** The background thread's side of a client: what outlasts its sessions. */
 export class Client {
+  readonly surveys: Surveys
   /** By group and id, for members whose work has failed. */
   private readonly backoffs = new Map<string, Backoff>()
   /** The ends of sessions whose release is unconfirmed, and since when it is. */
   private readonly releasing = new Map<Promise<void>, number>()
 
-  constructor(readonly remote: Remote) {}
+  constructor(readonly remote: Remote) {
+    this.surveys = new Surveys(remote)
+  }
 
   begin(
     request: SessionRequest,
@@ -33,6 +37,7 @@ export class Client {
     }
     const session = new Session(request, {
       remote,
+      surveys: this.surveys,
       backoff: backoffs.get(key),
       report,
       beginRelease,

@@ -57,8 +57,8 @@ async function serve(id: number, request: Request): Promise<void> {
     sessions.add(session)
     await done.finally(() => sessions.delete(session))
   } else {
-    const { remote } = clients.get(request.client)!
-    const search = new PrimarySearch(remote, request.group, (primary) =>
+    const { remote, surveys } = clients.get(request.client)!
+    const search = new PrimarySearch(remote, surveys, request.group, (primary) =>
       report({ kind: 'primary', primary }),
     )
     handlers.set(id, () => search.cancel())

@@ -10,6 +10,7 @@ import { discovery } from './api'
 import { Identity } from './cluster'
 import { Failures } from './failures'
 import { type Remote, SILENT } from './remote'
+import type { Surveys } from './surveys'
 
 const ANSWER_MS = 30_000
 
@@ -31,6 +32,7 @@ export class PrimarySearch {
 
   constructor(
     private readonly remote: Remote,
+    private readonly surveys: Surveys,
     private readonly group: string,
     private readonly report: (primary: Primary | null) => void,
   ) {
@@ -61,7 +63,7 @@ export class PrimarySearch {
   private async tryNodes(attempt: (endpoint: string, ms: number) => Promise<void>): Promise<void> {
     const { remote } = this
     const { signal } = this.ending
-    await remote.surveys.identify(this.failures, signal)
+    await this.surveys.identify(this.failures, signal)
     for (let endpoint = remote.first(); !signal.aborted;) {
       const rounds = Math.floor(this.failures.count / remote.endpoints().length)
       try {

@@ -12,7 +12,6 @@ import { fromStatus } from './api'
 import { Cluster } from './cluster'
 import { type Connection, Connections } from './connections'
 import { CredentialFiles } from './credential-files'
-import { Surveys } from './surveys'
 
 export const SILENT = new CoordError('UNAVAILABLE', 'the node does not answer')
 
@@ -33,7 +32,9 @@ export class Remote {
   readonly cluster: Cluster
   readonly credentials: CredentialFiles
   readonly connections = new Connections()
-  readonly surveys: Surveys
+  /** Called when a response has a new list of nodes, and when it comes from another cluster. */
+  onNewList = (): void => {}
+  onWrongCluster = (): void => {}
   /** The endpoint at which new calls begin. */
   preferred = ''
   private readonly closing = new AbortController()
@@ -51,7 +52,6 @@ export class Remote {
       this.log('warn', 'keeping the previous credentials', { error }),
     )
     this.renewals = setInterval(() => void this.credentials.reload(), 5000)
-    this.surveys = new Surveys(this)
     const { token, tls } = this.credentials.current
     if (token && !tls) this.log('warn', 'the token is sent in clear text: set caFile or COORD_CA')
   }
@@ -142,7 +142,7 @@ export class Remote {
         stream.cancel()
         if (error instanceof CoordError) this.connections.retire(connection)
         this.connections.release(connection)
-        if (hasCode(error, 'WRONG_CLUSTER')) this.surveys.lookForRestore()
+        if (hasCode(error, 'WRONG_CLUSTER')) this.onWrongCluster()
         if (error) reject(error)
         else resolve()
       }
@@ -150,8 +150,7 @@ export class Remote {
       stream.on('data', (response: Reply) => {
         if (ended) return
         try {
-          if (!anyCluster && this.cluster.accept(endpoint, response.header))
-            this.surveys.listChanged()
+          if (!anyCluster && this.cluster.accept(endpoint, response.header)) this.onNewList()
           options.receive(response)
         } catch (error) {
           end(error as Error)

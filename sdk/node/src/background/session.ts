@@ -21,6 +21,7 @@ import { members, nodeError } from './api'
 import { exit, exiting } from './exit'
 import type { Remote } from './remote'
 import { type Link, Streams } from './streams'
+import type { Surveys } from './surveys'
 
 /** Timers count neither a suspend nor a pause. */
 const POLL_MS = 50
@@ -32,6 +33,7 @@ const WORTH_WAITING = [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.RESO
 
 export interface SessionHost {
   remote: Remote
+  surveys: Surveys
   backoff: Backoff | undefined
   report(report: Report): void
   /** Called when no work runs or will start. Returns for how long to repeat the release. */
@@ -88,7 +90,7 @@ export class Session {
     const limit = timeoutMs || OPEN_MS
     const timer = this.isLock && limit <= MAX_TIMER_MS ? setTimeout(expire, limit) : undefined
     try {
-      await this.remote.surveys.identify(this.streams.failures, this.leaving.signal)
+      await this.host.surveys.identify(this.streams.failures, this.leaving.signal)
       if (this.leaving.signal.aborted) this.reportLeft()
       else await this.loop()
     } finally {

@@ -19,11 +19,13 @@ export class Surveys {
   private listChange = new AbortController()
 
   constructor(private readonly remote: Remote) {
+    remote.onNewList = () => this.listChanged()
+    remote.onWrongCluster = () => this.lookForRestore()
     if (!remote.settings.onlyEndpoints) void this.followNodes()
     this.listChanged()
   }
 
-  listChanged(): void {
+  private listChanged(): void {
     this.listChange.abort()
   }
 
@@ -47,8 +49,7 @@ export class Surveys {
     }
   }
 
-  /** Call it when another cluster has answered. */
-  lookForRestore(): void {
+  private lookForRestore(): void {
     if (this.seeksRestore) return
     this.seeksRestore = true
     const { remote } = this
