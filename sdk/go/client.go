@@ -149,7 +149,8 @@ func isAddress(address string) bool {
 }
 
 // Close cancels all calls, waits until their work has returned and up to 1.5 s for its release, and
-// closes the connections. Work must therefore not call it. The result is always nil.
+// closes the connections. Work must therefore not call it. A lock whose job it stops is reported
+// as [ErrLost]. The result is always nil.
 func (c *Client) Close() error {
 	c.mu.Lock()
 	c.stopCalls()
@@ -171,6 +172,13 @@ func (c *Client) bind(ctx context.Context) (context.Context, func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(c.accepting, func() { cancel(ErrClosed) })
 	return ctx, func() { stop(); cancel(nil) }
+}
+
+// hasCancelled reports whether Close has ended a context from bind. It may have done so through the
+// work of a member, from whose context that one is derived.
+func (c *Client) hasCancelled(ctx context.Context) bool {
+	cause := context.Cause(ctx)
+	return cause == ErrClosed || errors.Is(cause, ErrLost) && c.accepting.Err() != nil
 }
 
 // log never blocks, because a full pipe must not keep work from being stopped.

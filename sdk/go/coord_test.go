@@ -265,6 +265,49 @@ func TestCloseEndsALocksLoopOverValid(t *testing.T) {
 	}), ErrClosed)
 }
 
+func TestAJobThatCloseStopsIsLost(t *testing.T) {
+	for _, own := range []error{nil, errJob} {
+		_, client := setUp(t, Config{})
+		err := client.WithLock(t.Context(), Lock{Name: "g"}, func(ctx context.Context, _ *Grant) error {
+			go client.Close()
+			<-ctx.Done()
+			return own
+		})
+		expect(t, err, ErrLost)
+		expect(t, err, cmp.Or(own, ErrClosed))
+	}
+}
+
+func TestAJobThatCloseStopsWithinAMemberIsLost(t *testing.T) {
+	_, client := setUp(t, Config{})
+	expect(t, client.Run(t.Context(), member, func(ctx context.Context, _ *Grant) error {
+		expect(t, client.WithLock(ctx, Lock{Name: "inner"}, func(ctx context.Context, _ *Grant) error {
+			go client.Close()
+			<-ctx.Done()
+			return nil
+		}), ErrLost)
+		return nil
+	}), ErrClosed)
+}
+
+func TestCloseLeavesTheResultOfAJobThatItHasNotStopped(t *testing.T) {
+	n, client := setUp(t, Config{})
+	finished := make(chan error)
+	go func() {
+		finished <- client.WithLock(t.Context(), Lock{Name: "finished"}, func(context.Context, *Grant) error { return nil })
+	}()
+	n.awaitClose(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	expect(t, client.WithLock(ctx, Lock{Name: "cancelled"}, func(context.Context, *Grant) error {
+		cancel()
+		go client.Close()
+		<-client.accepting.Done()
+		return nil
+	}), nil)
+	expect(t, <-finished, nil)
+}
+
 func TestAMissingAnswerDoesNotLookLikeAHolder(t *testing.T) {
 	n, client := setUp(t, Config{})
 	expect(t, client.WithLock(t.Context(), Lock{Name: "lost", NoWait: true}, failingJob), ErrUnavailable)

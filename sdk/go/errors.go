@@ -12,7 +12,7 @@ import (
 
 // Test for these with [errors.Is].
 var (
-	// ErrLost means that a term ended while its work ran.
+	// ErrLost means that a term ended, or the client was closed, while the work ran. It may have completed.
 	ErrLost = lease.ErrLost
 	// ErrLocked means that a lock was not free, with NoWait or until the wait ended.
 	ErrLocked = errors.New("coord: the lock is not free")

@@ -45,9 +45,10 @@ type Lock struct {
 // returns the work's result. Waiters are served in order. The lock is not reentrant: the goroutine
 // that holds it asks again as with NoWait.
 //
-// If the work is stopped because the lock is lost, moved or deleted, the error also matches
-// [ErrLost], even if work returns nil. The end of ctx cancels the work's context too, but the lock
-// stays held until work returns, and the result is the work's own. The release then gets 0.1 s.
+// If the work is stopped because the lock is lost, moved or deleted, or the client is closed, the
+// error also matches [ErrLost], even if work returns nil. The end of ctx cancels the work's context
+// too, but the lock stays held until work returns, and the result is the work's own. The release
+// then gets 0.1 s.
 func (c *Client) WithLock(ctx context.Context, lock Lock, work Work) error {
 	if lock.Name == "" || len(lock.Name) > 512 || !utf8.ValidString(lock.Name) {
 		return fmt.Errorf("%w: a lock's name must have 1 to 512 bytes of UTF-8", errInvalid)

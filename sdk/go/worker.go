@@ -19,6 +19,7 @@ type worker struct {
 	run       *lease.Run
 	cancel    context.CancelCauseFunc
 	goroutine string // Set before the work begins. The session's mu guards it.
+	closed    bool   // Close had stopped the lock's job when that returned. Only the job's goroutine uses it.
 }
 
 func (w *worker) Term() uint64 { return w.run.Term }
@@ -92,6 +93,7 @@ func (s *session) perform(ctx context.Context, w *worker) {
 	}
 	if w.Valid() {
 		err = s.work(ctx, (*Grant)(grant.New(w)))
+		w.closed = s.isLock() && s.client.hasCancelled(s.parent)
 	} else {
 		err = cmp.Or(new(failures).explain(s.parent), ErrLost)
 	}
@@ -99,13 +101,17 @@ func (s *session) perform(ctx context.Context, w *worker) {
 
 func (s *session) stopped(now lease.Time, run *lease.Run, err error) {
 	lost := s.machine.Stopped(now, run)
-	s.workers[run].cancel(lost)
+	w := s.workers[run]
+	w.cancel(lost)
 	delete(s.workers, run)
 	setUrgency(run, urgentWork{})
 	switch {
 	case s.isLock():
 		if lost == nil && context.Cause(s.parent) == errInterrupted {
 			lost = fmt.Errorf("%w: %w", ErrLost, errInterrupted)
+		}
+		if lost == nil && w.closed {
+			lost = fmt.Errorf("%w: %w", ErrLost, ErrClosed)
 		}
 		if lost != nil && !errors.Is(err, lost) {
 			err = errors.Join(lost, err)
