@@ -5,7 +5,7 @@ import { Job, type Outcome } from './job'
 import { Urgency } from './lease/run'
 import { type Command, type Level, logLine, type Report, type SessionRequest } from './messages'
 import { INTERRUPTED, onUrgency, Scope } from './nesting'
-import { onAbort, sleep } from './signals'
+import { clearTimeout, onAbort, setTimeout, sleep } from './signals'
 import { errorOf, type Thread } from './thread'
 import type { Work } from './types'
 
@@ -20,7 +20,7 @@ export interface Owner {
   /** Aborted by `close`. */
   readonly closing: AbortSignal
   log(level: Level, text: string): void
-  exit(report: Report & { kind: 'exit' }): void
+  exit(report: Report & { kind: 'exit' }): Promise<void>
 }
 
 const nameOf = (error: unknown): unknown => (error as Error | undefined)?.name
@@ -129,7 +129,7 @@ export class Call<T> {
       case 'stopped':
         return this.stopped(report.run, report.cause)
       case 'exit':
-        return this.owner.exit(report)
+        return void this.owner.exit(report)
       case 'left':
       case 'done':
         this.onLeft(report.failure && errorOf(report.failure))
@@ -150,12 +150,12 @@ export class Call<T> {
 
   /** `cause` is why coord has stopped the work, if it has. */
   private stopped(run: number, cause: string | undefined): void {
-    const { outcome, grant } = this.jobs.get(run)!
-    const reason: unknown = grant.signal.reason
+    const { outcome, grant, stoppedBy } = this.jobs.get(run)!
     this.jobs.delete(run)
     const threw = outcome !== undefined && 'error' in outcome
     if (this.lock) {
-      if (outcome && reason === this.interruption) cause ??= INTERRUPTED
+      if (outcome && stoppedBy === this.interruption) cause ??= INTERRUPTED
+      if (outcome && hasCode(stoppedBy, 'CLOSED')) cause ??= 'the client was closed'
       this.outcome = cause ? { error: lost(cause, threw ? { cause: outcome.error } : {}) } : outcome
       return
     }

@@ -2,7 +2,7 @@ import { Call, type Owner } from './call'
 import { checkConfig, type Config, type Logger, type Settings } from './config'
 import { discover } from './discovery'
 import { check, CoordError } from './errors'
-import { awaitGate } from './exit'
+import { awaitGate, flush, usesFiles } from './exit'
 import { Urgency } from './lease/run'
 import type { Level, Report } from './messages'
 import { onUrgency, Scope } from './nesting'
@@ -38,10 +38,13 @@ export class Client {
         toStderr(text) // A logger's failure must not keep work from being stopped.
       }
     }
-    function exit({ text, gate }: Report & { kind: 'exit' }): void {
+    async function exit({ text, gate, flushUntil }: Report & { kind: 'exit' }): Promise<void> {
       log('error', text)
+      if (logger !== STDERR && usesFiles()) await flush(gate, flushUntil)
       awaitGate(gate)
-      thread.exit()
+      thread.exit(() => {
+        if (logger !== STDERR) toStderr(text) // The logger may not have written it yet.
+      })
     }
     let onDone: () => void
     this.#disconnected = new Promise((resolve) => (onDone = resolve))
@@ -79,11 +82,12 @@ export class Client {
 
   /**
    * Waits for the lock, calls `work` once, releases the lock, and settles as the work did. Waiters
-   * are served in order. The lock is not reentrant: its own work asks again as with `noWait`.
+   * are served in order. The lock is not reentrant: a call that its own work has started waits at
+   * most 5 s, and then rejects with `LOCKED`.
    *
-   * If the work is stopped because the lock is lost, moved or deleted, the promise rejects with
-   * `LOST`, even if the work resolves. `lock.signal` asks the work to stop too, but the lock stays
-   * held until the work settles, and the result is the work's own.
+   * If the work is stopped because the lock is lost, moved or deleted, or the client is closed, the
+   * promise rejects with `LOST`, even if the work resolves. `lock.signal` asks the work to stop too,
+   * but the lock stays held until the work settles, and the result is the work's own.
    */
   async withLock<T>(lock: Lock, work: Work<T>): Promise<T> {
     const { cluster, endpoints } = this.#settings
@@ -120,7 +124,8 @@ export class Client {
 
   /**
    * Cancels all calls, waits until their work has settled and up to 1.5 s for its release, and
-   * closes the connections. Within that work, it only begins to do so.
+   * closes the connections. A lock whose work it stops is `LOST`. Within that work, it only begins
+   * to close.
    */
   async close(): Promise<void> {
     this.#closed ??= this.#close()

@@ -14,13 +14,19 @@ export function readSeconds(file: number): number {
 
 /** What the threads of a process share, so that their clocks agree. */
 export interface ClockState {
-  /** Milliseconds to add to `hrtime`, for suspends and for pauses. Neither ever decreases. */
+  /** Milliseconds to add to `awake`, for suspends and for pauses. Neither ever decreases. */
   offsets: BigInt64Array
   /** The descriptor of a file that counts a suspend, in steps of 10 ms. Only Linux needs one. */
   uptime?: number
 }
 
-const awake = (): number => Number(process.hrtime.bigint()) / 1e6
+const processUptime = process.uptime.bind(process)
+
+/**
+ * Monotonic milliseconds, which are the same in all threads. It is the clock of `process.hrtime`,
+ * but the fake timers of an application's tests replace that function, and `performance.now` too.
+ */
+export const awake = (): number => processUptime() * 1000
 
 /** The clock of leases, which counts a suspend and the pause of a virtual machine (rule 7). */
 export class Clock {
@@ -28,7 +34,6 @@ export class Clock {
     const offsets = new BigInt64Array(new SharedArrayBuffer(16))
     if (!existsSync(uptimeFile)) return new Clock({ offsets })
     const uptime = openSync(uptimeFile, 'r')
-    // A container may have an uptime of its own, which is lower than hrtime.
     offsets[SUSPENDED] = BigInt(Math.floor(readSeconds(uptime) - awake()))
     return new Clock({ offsets, uptime })
   }

@@ -1,3 +1,4 @@
+import { randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { resolve } from 'node:path'
 
@@ -62,8 +63,12 @@ export function configFromEnv(): Config {
   }
 }
 
+const COPY = randomUUID()
+
 /** A configuration that is checked and complete. An empty string is an absent value. */
 export interface Settings {
+  /** Names this copy of the modules. Each test file has one, and may have a new cluster too. */
+  copy: string
   endpoints: string[]
   onlyEndpoints: boolean
   cluster: string
@@ -118,6 +123,7 @@ export function checkConfig(config: Config): Settings {
     throw new CoordError('INVALID', `unusable credentials: ${messageOf(error)}`, { cause: error })
   }
   return {
+    copy: COPY,
     endpoints: [...new Set(endpoints)],
     onlyEndpoints: Boolean(config.onlyEndpoints),
     hostClock: chooseHostClock(config.hostClock),

@@ -1,9 +1,12 @@
 export type ErrorCode =
-  /** A term ended while its work ran. */
+  /** A term ended, or the client was closed, while the work ran. It may have completed. */
   | 'LOST'
   /** A lock was not free, with `noWait` or until the wait ended. */
   | 'LOCKED'
-  /** The nodes did not answer in time. A lock's job has not run, and the lock may be free. */
+  /**
+   * The nodes did not answer in time, or the event loop was blocked. A lock's job has not run, and
+   * the lock may be free.
+   */
   | 'UNAVAILABLE'
   /** The group does not exist. */
   | 'NOT_FOUND'

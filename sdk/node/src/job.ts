@@ -12,6 +12,8 @@ export class Job<T> {
   readonly grant: Grant
   /** Set when the work has settled, and never if it was not called. */
   outcome: Outcome<T> | undefined
+  /** Why the work was stopped before it settled, if it was. */
+  stoppedBy: unknown
   private readonly run: number
   private readonly permit: Permit
   private readonly stopping = new AbortController()
@@ -30,6 +32,11 @@ export class Job<T> {
   }
 
   stop(reason: unknown): void {
+    if (this.stopping.signal.aborted) return
+    // If the work has just settled, `perform` learns that before this callback, and otherwise after it.
+    void Promise.resolve().then(() => {
+      if (!this.outcome) this.stoppedBy = reason
+    })
     this.stopping.abort(reason)
   }
 

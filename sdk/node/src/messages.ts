@@ -10,6 +10,8 @@ export interface SessionRequest {
   open: Open
   stopMarginMs?: number
   timeoutMs?: number
+  /** The caller seems to be part of the work that holds this lock. */
+  nested?: boolean
 }
 
 export type Level = 'info' | 'warn' | 'error'
@@ -45,7 +47,7 @@ export type Report =
   | { kind: 'left'; failure?: Failure }
   | { kind: 'primary'; primary: Primary | null }
   /** The process has to end. See exit.ts. */
-  | { kind: 'exit'; text: string; gate: Int32Array }
+  | { kind: 'exit'; text: string; gate: Int32Array; flushUntil: number }
   /** The last message under an id. */
   | { kind: 'done'; failure?: Failure }
 

@@ -9,6 +9,12 @@ import { duration } from './lease/durations'
 import type { SessionRequest } from './messages'
 import type { Lock, Member } from './types'
 
+/**
+ * The longest wait for a lock of a caller that seems to be part of the work under it. That work may
+ * wait for the caller, or may only have started it, as with a listener or the next task of a queue.
+ */
+const NESTED_WAIT_MS = 5000
+
 export function checkName(what: string, name: string): void {
   check(
     isName(name),
@@ -81,17 +87,20 @@ export function lockRequest(
   checkTimes({ timeoutMs }, Infinity)
   check(!leaseMs || lock.create, 'leaseMs needs create')
   const group = lockGroup(name)
+  const noWait = lock.noWait || timeoutMs === 0
   const open: SessionRequest['open'] = {
     ...processFields(settings),
     group,
     member: `lock-${hostName()}-${process.pid}-${randomBytes(4).toString('hex')}`,
     capacity: 1,
-    lock: lock.noWait || timeoutMs === 0 || isHeld(group) ? 'LOCK_MODE_NO_WAIT' : 'LOCK_MODE_WAIT',
+    lock: noWait ? 'LOCK_MODE_NO_WAIT' : 'LOCK_MODE_WAIT',
     create: Boolean(lock.create),
     lease: leaseMs ? duration(Math.max(leaseMs, 1)) : null,
     minHold: minHoldMs ? duration(minHoldMs) : null,
   }
-  return { open, stopMarginMs, timeoutMs }
+  if (noWait || !isHeld(group)) return { open, stopMarginMs, timeoutMs }
+  const limit = Math.min(timeoutMs ?? Infinity, NESTED_WAIT_MS)
+  return { open, stopMarginMs, timeoutMs: limit, nested: true }
 }
 
 /** See "Names of locks" in docs/reference/protocol.md. */

@@ -1,3 +1,8 @@
+import timers from 'node:timers'
+
+/** The application's tests may replace the global functions, and later those of the module. */
+export const { setTimeout, clearTimeout } = timers
+
 const listenersOf = new WeakMap<AbortSignal, Set<() => void>>()
 
 function dispatch(this: AbortSignal): void {
@@ -21,7 +26,7 @@ export function onAbort(signal: AbortSignal | undefined, listener: () => void): 
 }
 
 /** Resolves after the time, or as soon as the signal is aborted. */
-export async function sleep(ms: number, signal: AbortSignal): Promise<void> {
+export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   let timer
   let forget = (): void => {}
   await new Promise<void>((resolve) => {

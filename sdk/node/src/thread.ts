@@ -15,10 +15,13 @@ export const errorOf = ({ code, message }: Failure): CoordError => new CoordErro
  * as long as the process, because it remembers the cluster at each list of endpoints.
  */
 export class Thread {
-  private static instance: Thread | undefined
-
+  /**
+   * Jest loads the SDK anew for each test file, with new globals. Only Node's own modules stay, so
+   * one of them keeps the thread, under a key that no other installation has.
+   */
   static get(): Thread {
-    return (this.instance ??= new Thread())
+    const threads = Worker as unknown as Record<symbol, Thread | undefined>
+    return (threads[Symbol.for(__filename)] ??= new Thread())
   }
 
   readonly clock = Clock.create()
@@ -66,9 +69,9 @@ export class Thread {
   }
 
   /** Ends the process. The thread itself does not count as something that could delay that. */
-  exit(): void {
+  exit(beforeKill?: () => void): void {
     this.worker.unref()
-    endProcess()
+    endProcess(beforeKill)
   }
 
   private post(message: ToBackground): void {

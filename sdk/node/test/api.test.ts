@@ -1,14 +1,17 @@
 // What the package does without a cluster.
 
 import assert from 'node:assert/strict'
+import { createRequire } from 'node:module'
 import { test } from 'node:test'
 
 import { Client, type Config, type Grant, type Lock, type Member } from '../src'
+import { Cluster } from '../src/background/cluster'
 import { checkConfig } from '../src/config'
 import { Urgency } from '../src/lease/run'
 import { onUrgency, Scope } from '../src/nesting'
 import { lockGroup } from '../src/requests'
 import { Term } from '../src/testing'
+import { Thread } from '../src/thread'
 
 const endpoints = ['127.0.0.1:1']
 const unused = (): never => assert.fail('the work ran')
@@ -101,6 +104,19 @@ test('urgent work interrupts its own waits first, and none once it has ended', a
   scope.end()
   wait('later')
   assert.deepEqual(interrupted, ['own', 'other'])
+})
+
+test('copies of the modules share the thread, but not what it knows of a cluster', () => {
+  const load = createRequire(__filename)
+  function loadAnew<Module>(name: string): Module {
+    delete load.cache[load.resolve(name)]
+    return load(name) as Module
+  }
+  assert.equal(loadAnew<{ Thread: typeof Thread }>('../src/thread').Thread.get(), Thread.get())
+  const other = loadAnew<{ checkConfig: typeof checkConfig }>('../src/config')
+  const cluster = Cluster.of(checkConfig({ endpoints }))
+  assert.equal(Cluster.of(checkConfig({ endpoints })), cluster)
+  assert.notEqual(Cluster.of(other.checkConfig({ endpoints })), cluster)
 })
 
 test('a term for unit tests', async () => {

@@ -23,6 +23,16 @@ test('a suspend counts in every thread, and for good', (t) => {
   assert.ok(other.now() >= 3_601_000)
 })
 
+test('fake timers do not move the clock', (t) => {
+  const clock = Clock.create()
+  const before = clock.now()
+  t.mock.method(performance, 'now', () => 0)
+  const { mock } = t.mock.method(process.hrtime, 'bigint', () => 0n)
+  clock.now()
+  mock.restore()
+  assert.ok(clock.now() - before < process.uptime() * 1000)
+})
+
 /** Reads the RTC every 40 ms, and returns what was added to the guest's clock. */
 function follow(hostAt: (guest: number) => number): number {
   let [guest, added] = [0, 0]

@@ -37,7 +37,7 @@ console.log('supports exit-by-deadline locks node-list')
 const client = new Client({ ...configFromEnv(), tokenFile: process.env.COORD_TOKEN_FILE })
 const stopping = new AbortController()
 const { signal } = stopping
-process.once('SIGTERM', () => stopping.abort())
+process.on('SIGTERM', () => stopping.abort())
 
 const inner = (grant) => repeatLock(group, grant.signal, work)
 if (!mode) await client.run({ group, id, signal }, work)

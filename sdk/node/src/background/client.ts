@@ -2,7 +2,7 @@ import type { Backoff } from '../lease/backoff'
 import type { Report, SessionRequest } from '../messages'
 import { within } from '../signals'
 import type { Remote } from './remote'
-import { Session } from './session'
+import { type EventLoop, Session } from './session'
 import { Surveys } from './surveys'
 
 /** How long a release is repeated, and how long `close` waits for it. */
@@ -19,7 +19,10 @@ export class Client {
   /** The ends of sessions whose release is unconfirmed, and since when it is. */
   private readonly releasing = new Map<Promise<void>, number>()
 
-  constructor(readonly remote: Remote) {
+  constructor(
+    readonly remote: Remote,
+    private readonly eventLoop: EventLoop,
+  ) {
     this.surveys = new Surveys(remote)
   }
 
@@ -38,6 +41,7 @@ export class Client {
     const session = new Session(request, {
       remote,
       surveys: this.surveys,
+      eventLoop: this.eventLoop,
       backoff: backoffs.get(key),
       report,
       beginRelease,

@@ -57,8 +57,8 @@ export class Cluster {
   /** No entry is ever removed. */
   private static readonly all = new Map<string, Cluster>()
 
-  static of({ cluster, endpoints }: Pick<Settings, 'cluster' | 'endpoints'>): Cluster {
-    const key = [cluster, ...endpoints.toSorted()].join()
+  static of({ copy, cluster, endpoints }: Settings): Cluster {
+    const key = [copy, cluster, ...endpoints.toSorted()].join()
     if (!this.all.has(key)) this.all.set(key, new Cluster(Identity.parse(cluster), endpoints))
     return this.all.get(key)!
   }

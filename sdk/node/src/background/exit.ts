@@ -4,6 +4,7 @@ import { write } from 'node:fs'
 import { createRequire } from 'node:module'
 
 import { killAll, stopDescendants } from '../children'
+import { awake } from '../clock'
 import { EXIT_STATUS, Gate } from '../exit'
 import { within } from '../signals'
 
@@ -15,7 +16,7 @@ export interface Exit {
   leftMs: number
   text: string
   /** Asks the application's thread to log the text and to exit when the gate is open. */
-  announce(gate: Int32Array): void
+  announce(gate: Int32Array, flushUntil: number): void
   /** Tells the nodes why. */
   report(): Promise<unknown>
 }
@@ -23,26 +24,32 @@ export interface Exit {
 export async function exit(plan: Exit): Promise<void> {
   exiting = true
   const limit = plan.leftMs > 0 ? Math.min(plan.leftMs * 0.75, 1000) : 200
-  const began = performance.now()
-  const until = (part: number): number => began + part * limit - performance.now()
+  const began = awake()
+  const until = (part: number): number => began + part * limit - awake()
   const gate = new Int32Array(new SharedArrayBuffer(4))
-  plan.announce(gate)
+  plan.announce(gate, began + 0.4 * limit)
   const reported = plan.report()
-  const descendants = stopDescendants()
+  let descendants = stopDescendants()
   await within(Math.max(0, until(0.25)), reported)
   Atomics.wait(gate, 0, Gate.Asked, Math.max(0, until(0.25)))
-  const blocked = Atomics.load(gate, 0) === Gate.Asked
+  Atomics.wait(gate, 0, Gate.Flushing, Math.max(0, until(0.5)))
+  const state = Atomics.load(gate, 0)
+  // The work has gone on meanwhile, and may have started more.
+  if (state === Gate.Flushing || state === Gate.Flushed) descendants = stopDescendants()
+  const blocked = state === Gate.Asked || state === Gate.Flushing
+  const toStderr = (note: string): Promise<unknown> =>
+    new Promise((done) => write(2, `${plan.text} note="${note}"\n`, done))
   if (blocked) {
-    const note = 'the event loop does not respond'
-    await within(
-      Math.max(0, until(0.5)),
-      new Promise((done) => write(2, `${plan.text} note="${note}"\n`, done)),
-    )
+    const ms = Math.max(0, until(state === Gate.Asked ? 0.5 : 0.65))
+    await within(ms, toStderr('the event loop does not respond'))
     interrupt(descendants)
   }
   killAll(descendants)
   Atomics.store(gate, 0, Gate.Open)
   Atomics.notify(gate, 0)
+  Atomics.wait(gate, 0, Gate.Open, Math.max(0, until(0.8)))
+  // A logger may write only in a listener of the exit, which is about to be cut off.
+  if (!blocked) void toStderr('an ordinary exit takes too long')
   Atomics.wait(gate, 0, Gate.Open, Math.max(0, until(1)))
   process.kill(process.pid, 'SIGKILL')
 }

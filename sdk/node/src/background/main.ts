@@ -9,7 +9,7 @@ import type { Command, Report, Request, ToApplication, ToBackground } from '../m
 import { Client } from './client'
 import { PrimarySearch } from './primary'
 import { Remote } from './remote'
-import type { Session } from './session'
+import type { EventLoop, Session } from './session'
 
 const PROBE_MS = 250
 /** While the event loop is blocked, so many lines wait, and further ones are dropped. */
@@ -22,6 +22,7 @@ const sessions = new Set<Session>()
 const handlers = new Map<number, (command: Command) => void>()
 /** Unlike the clock, this does not count a freeze of the whole process. */
 let unansweredProbes = 0
+const eventLoop: EventLoop = { hasMissedJob: false }
 let waitingLogs = 0
 let rtcThread: Worker | undefined
 
@@ -45,7 +46,7 @@ async function serve(id: number, request: Request): Promise<void> {
       if (unansweredProbes < 2 || ++waitingLogs <= MAX_WAITING_LOGS)
         report({ kind: 'log', level, text })
     })
-    const client = new Client(remote)
+    const client = new Client(remote, eventLoop)
     clients.set(id, client)
     if (request.settings.hostClock === 'rtc') rtcThread ??= followRtc()
     await new Promise((resolve) => handlers.set(id, resolve))
@@ -83,6 +84,7 @@ parentPort!.on('message', (message: ToBackground) => {
   switch (message.kind) {
     case 'probe':
       unansweredProbes = waitingLogs = 0
+      eventLoop.hasMissedJob = false
       break
     case 'client':
     case 'session':
@@ -98,6 +100,6 @@ parentPort!.on('message', (message: ToBackground) => {
 setInterval(() => {
   if (clients.size === 0) return
   if (unansweredProbes === 0) post({ kind: 'probe' })
-  else for (const session of sessions) session.blocked(unansweredProbes * PROBE_MS)
+  else for (const session of sessions) session.blocked(unansweredProbes * PROBE_MS, PROBE_MS)
   unansweredProbes++
 }, PROBE_MS)

@@ -31,9 +31,24 @@ const MAX_TIMER_MS = 2 ** 31 - 1
 /** After these, a withdrawal is repeated. */
 const WORTH_WAITING = [status.UNAVAILABLE, status.DEADLINE_EXCEEDED, status.RESOURCE_EXHAUSTED]
 
+const NOT_REENTRANT =
+  'the work that held it has started this call, which therefore waits only briefly; ask outside that work'
+const NOT_BEGUN =
+  "the job has not run, because the event loop was blocked for the group's release_timeout after a lock was granted: move long synchronous code to a worker thread, or raise release_timeout"
+
+/** What all sessions know about the application's event loop. */
+export interface EventLoop {
+  /**
+   * It has not run since a lock's job was withdrawn. Further jobs are then withdrawn at once, or a
+   * process that hangs with many waiters would hold the lock for a whole timeout for each.
+   */
+  hasMissedJob: boolean
+}
+
 export interface SessionHost {
   remote: Remote
   surveys: Surveys
+  eventLoop: EventLoop
   backoff: Backoff | undefined
   report(report: Report): void
   /** Called when no work runs or will start. Returns for how long to repeat the release. */
@@ -51,6 +66,8 @@ export class Session {
   private readonly jobs = new Map<number, { run: Run; permit: Permit }>()
   private readonly numbers = new WeakMap<Run, number>()
   private lastNumber = 0
+  /** For how long the event loop has been blocked since the grant. Only a lock uses it. */
+  private blockedSinceGrantMs = 0
   private readonly leaving = new AbortController()
   private failure: CoordError | undefined
   private joined = false
@@ -111,8 +128,9 @@ export class Session {
     })
   }
 
-  /** The application's event loop has not run for so long. */
-  blocked(ms: number): void {
+  /** The application's event loop has not run for `ms`, of which `addedMs` are new. */
+  blocked(ms: number, addedMs: number): void {
+    if (this.jobs.size > 0) this.blockedSinceGrantMs += addedMs
     this.update((now) => this.machine.blocked(now, ms))
   }
 
@@ -131,7 +149,7 @@ export class Session {
       machine.wallOffset = Date.now() - now
       const out = machine.step(now)
       if (out.overdue) await this.exit(now, out.overdue)
-      const changed = this.directWork(now, out)
+      const changed = this.directWork(now, out) || this.withdrawWaitingJob(now)
       if (out.left && !leftAt) {
         ;[leftAt, endAt] = [now, now + this.host.beginRelease(machine.backoff)]
         this.reportLeft()
@@ -178,8 +196,12 @@ export class Session {
     if (this.leaving.signal.aborted || (this.isLock && this.jobs.size > 0)) return
     let failure
     if (this.isLock && timedOut) {
+      const hint = this.request.nested ? `: ${NOT_REENTRANT}` : ''
       failure = this.machine.isQueued(now)
-        ? new CoordError('LOCKED', 'the lock is not free, and the time to wait for it is over')
+        ? new CoordError(
+            'LOCKED',
+            `the lock is not free, and the time to wait for it is over${hint}`,
+          )
         : new CoordError('UNAVAILABLE', this.streams.failures.describeTimeout())
     }
     this.leave(now, failure, !this.isLock)
@@ -310,6 +332,19 @@ export class Session {
     return changed
   }
 
+  /** Gives up a lock whose job cannot begin, and returns whether it has. */
+  private withdrawWaitingJob(now: number): boolean {
+    const { eventLoop } = this.host
+    const isDue = eventLoop.hasMissedJob || this.blockedSinceGrantMs > this.machine.releaseTimeout
+    const [job] = this.jobs.values()
+    if (!this.isLock || !isDue || !job?.permit.withdraw()) return false
+    eventLoop.hasMissedJob = true
+    this.log('warn', NOT_BEGUN, fieldsOf(job.run))
+    this.failure ??= new CoordError('UNAVAILABLE', NOT_BEGUN)
+    this.stopped(now, job.run, false)
+    return true
+  }
+
   private stopped(now: number, run: Run, failed: boolean): void {
     const number = this.numbers.get(run)!
     const cause = this.machine.stopped(now, run)
@@ -344,7 +379,7 @@ export class Session {
     return exit({
       leftMs,
       text,
-      announce: (gate) => this.host.report({ kind: 'exit', text, gate }),
+      announce: (gate, flushUntil) => this.host.report({ kind: 'exit', text, gate, flushUntil }),
       report: async () => leftMs > 0 && attempts === 0 && this.reportLoss(endpoint, run, reason),
     })
   }

@@ -32,6 +32,8 @@ export const isUndecided = ({ reason, metadata }: OpenFailed__Output): boolean =
 export class Machine {
   /** How far the wall clock is ahead of the member's. It only aligns heartbeats. */
   wallOffset = 0
+  /** The group's, once the nodes have sent it. */
+  releaseTimeout = 10_000
   private session: Session | undefined
   /** Set from the first sending of an Open until it is decided. */
   private requestId = ''
@@ -45,7 +47,6 @@ export class Machine {
   private readonly slots = new Map<number, Slot>()
   /** How many slots have a run. */
   private running = 0
-  private releaseTimeout = 10_000
   private repeatAt = 0
   /** When `leave` was first called, or 0. */
   private leftAt = 0
@@ -299,7 +300,8 @@ export class Machine {
 
   /**
    * Records that the event loop has not run for so long. Heartbeats do not depend on it, so a member
-   * that can serve nobody would otherwise stay primary for ever. A lock's job may just be synchronous.
+   * that can serve nobody would otherwise stay primary for ever. A lock's job may just be
+   * synchronous, so the caller withdraws only one that has not begun.
    */
   blocked(now: number, ms: number): void {
     if (this.open.lock || ms < this.releaseTimeout) return
