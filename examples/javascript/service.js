@@ -14,7 +14,7 @@ async function work ({ term, signal }) {
 }
 
 const stopping = new AbortController()
-for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => stopping.abort())
+for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => stopping.abort())
 
 process.env.COORD_ENDPOINTS ||= '127.0.0.1:7101'
 const client = new Client({ ...configFromEnv(), tokenFile: process.env.COORD_TOKEN_FILE })

@@ -18,7 +18,7 @@ from coord.config.certs import create_authority, issue
 from coord.daemon.local import LocalCluster, spawn
 from tests.support.client.scripted_nodes import ScriptedNodes
 from tests.support.cluster.routes import ROUTES, open_route
-from tests.support.node_sdk import install_newest_node, install_released_example
+from tests.support.node_sdk import install_nodejs, install_released_example
 from tests.support.requirements import unavailable
 from tools.polling import eventually
 
@@ -52,7 +52,7 @@ def example(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def nodejs(request, tmp_path_factory):
     if request.param == "installed":
         return NODE
-    return install_newest_node(tmp_path_factory.mktemp("nodejs"))
+    return install_nodejs(tmp_path_factory.mktemp("nodejs"))
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,8 @@ from tests.support.cluster.failsafe import admin
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 from tests.support.cluster.routes import open_route
 from tests.support.go import MODULE, build, go
+from tests.support.recipes import PIPELINE, http_status, until_pipeline_runs, wrote_again
+from tests.support.releases.sdk_programs import code_blocks
 from tests.support.router import RouterProcess, calling, join, until_answers, until_more
 from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
@@ -32,16 +34,32 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("go")]
 EVENTS = Path(__file__).parents[1] / "support/sdk_events"
 GROUP = '[[group]]\nname = "payments"\n'
 LONG_LEASE = '[timing]\nlease_default = "20s"\n'
+SERVER = """
+func init() { go http.ListenAndServe(os.Getenv("ADDRESS"), http.HandlerFunc(handle)) }
+
+func save(*http.Request, uint64) error {
+	log.Println("saving")
+	os.Stdin.Read(make([]byte, 1))
+	return nil
+}
+"""
 
 
 @pytest.fixture(scope="module")
 def programs(tmp_path_factory):
-    """The README's program and the examples, in a module of their own."""
+    """The README's programs and the examples, in a module of their own."""
     folder = tmp_path_factory.mktemp("go")
     shutil.copytree(MODULE / "examples", folder, dirs_exist_ok=True)
     shutil.copytree(EVENTS, folder / "events")
-    source = re.search(r"```go\n(.*?)```", (MODULE / "README.md").read_text(), re.DOTALL)[1]
-    (folder / "main.go").write_text(source)
+    first, handler, command, _ = code_blocks((MODULE / "README.md").read_text(), "go")
+    main = first.partition("func work")[0].replace('"time"', '"net/http"; "sync"')
+    for name, source in {
+        ".": first,
+        "handler": main + handler + SERVER,
+        "command": command,
+    }.items():
+        (folder / name).mkdir(exist_ok=True)
+        (folder / name / "main.go").write_text(source)
     shutil.copy(MODULE / "go.sum", folder)  # Saves looking the checksums up.
     go("mod", "init", "readme", cwd=folder)
     go("mod", "edit", f"-replace=coord.invalid/coord={MODULE}", cwd=folder)
@@ -110,6 +128,42 @@ async def test_locks_in_go_and_python_exclude_each_other(tmp_path, stack, start)
     async with coord.lock(name, **options) as last:
         assert first.term < term < last.term
     assert await waiter.wait() == 0
+
+
+async def test_the_readmes_command_ends_before_its_lock(tmp_path, stack, start):
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1, settings=LONG_LEASE))
+    process = await start(cluster, "command", PIPELINE, FOLDER=str(tmp_path))
+    await until_pipeline_runs(tmp_path)
+    process.terminate()
+    async with coord.lock("invoices", endpoints=cluster.endpoints, create=True):
+        assert not await wrote_again(tmp_path)
+    assert await process.wait() == 1
+    assert await (await start(cluster, "command", "true")).wait() == 0
+
+
+async def test_the_readmes_handler_holds_up_a_handover(tmp_path, stack, start):
+    settings = LONG_LEASE + GROUP + 'release_timeout = "1m"\n'
+    cluster = await stack.enter_async_context(LocalCluster(tmp_path, nodes=1, settings=settings))
+    port, options = cluster.spare_ports[0], {"endpoints": cluster.endpoints, "group": "payments"}
+    async with coord.Member(member="b", **options) as first:
+        await eventually(first.terms)
+        process = await start(cluster, "handler", "a", ADDRESS=f"127.0.0.1:{port}")
+        await until_printed(process, "joined the group")
+        assert await http_status(port) == 503
+    await until_printed(process, "starting the work")
+    successor = await stack.enter_async_context(coord.Member(member="c", **options))
+    await eventually(successor.lease_left_ms)
+    write = asyncio.create_task(http_status(port))
+    await until_printed(process, "saving")
+    request = admin_pb2.SwitchoverRequest(group="payments", to="c")
+    switchover = asyncio.create_task(admin(cluster, "Switchover", request))
+    await until_printed(process, "stopping the work")
+    assert not (await asyncio.wait([switchover], timeout=0.5))[0]
+    process.stdin.close()
+    assert await write == 200
+    await switchover
+    await eventually(successor.terms)
+    assert await http_status(port) == 503
 
 
 def extended(*values):

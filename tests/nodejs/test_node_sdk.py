@@ -16,14 +16,17 @@ import grpc
 import pytest
 
 import coord
-from coord.api.v1 import admin_pb2
+from coord.api.v1 import admin_pb2, discovery_pb2, discovery_pb2_grpc
 from coord.config import certs
 from coord.daemon.local import LocalCluster
 from coord.errors import LockTimeout
+from coord.wire.states import decode_state
 from tests.support.cluster.failsafe import admin
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 from tests.support.cluster.routes import open_route
-from tests.support.node_sdk import SDK, install_newest_node, install_sdk
+from tests.support.node_sdk import SDK, install_nodejs, install_packages, install_sdk
+from tests.support.recipes import PIPELINE, http_status, until_pipeline_runs, wrote_again
+from tests.support.releases.sdk_programs import code_blocks
 from tests.support.requirements import ROOT
 from tests.support.router import RouterProcess, calling, join, until_answers, until_more
 from tools.harness.secure_cluster import SecureCluster
@@ -60,6 +63,13 @@ for await (const one of client.watchPrimary(process.argv[2] ?? 'payments')) {
 MEMBER = "await report(client.run(member, untilStopped))"
 LOCK = "await report(client.withLock(lock, untilStopped))"
 NUMBERS = count()
+RECIPES = code_blocks((SDK / "README.md").read_text(), "js")
+# Before 20.18, TLS lacks allowPartialTrustChain.
+ALSO_ON_AN_OLD_NODEJS = pytest.mark.parametrize(
+    "nodejs",
+    ["installed", *(pytest.param(one, marks=pytest.mark.extended) for one in ("newest", "20.1"))],
+    indirect=True,
+)
 
 
 def extended(*values, **options):
@@ -69,8 +79,7 @@ def extended(*values, **options):
 @pytest.fixture(scope="module")
 def project(tmp_path_factory):
     project = install_sdk(tmp_path_factory.mktemp("node"))
-    source = re.search(r"```js\n(.*?)```", (SDK / "README.md").read_text(), re.DOTALL)[1]
-    (project / "readme.mjs").write_text(source)
+    (project / "readme.mjs").write_text(RECIPES[0])
     shutil.copy(ROOT / "examples/javascript/service.js", project / "example.cjs")
     return project
 
@@ -79,7 +88,20 @@ def project(tmp_path_factory):
 def nodejs(request, tmp_path_factory):
     if request.param == "installed":
         return shutil.which("node")
-    return install_newest_node(tmp_path_factory.mktemp("nodejs"))
+    return install_nodejs(tmp_path_factory.mktemp("nodejs"), request.param.replace("newest", "*"))
+
+
+@pytest.fixture
+def recipe(project):
+    def recipe(word, undefined=""):
+        """The README's block with that word, in place of the call in the README's first program."""
+        (block,) = (one for one in RECIPES if word in one)
+        before, after = re.split(r"^await client\.run.*\n", RECIPES[0], flags=re.M)
+        name = f"{next(NUMBERS)}.mjs"
+        (project / name).write_text(before + undefined + block + after)
+        return name
+
+    return recipe
 
 
 @pytest.fixture
@@ -161,6 +183,16 @@ def switch_over(cluster, to="b"):
     return admin(cluster, "Switchover", admin_pb2.SwitchoverRequest(group="payments", to=to))
 
 
+async def until_members(cluster, count):
+    async def are_there():
+        request = discovery_pb2.ListMembersRequest(group="payments")
+        async with grpc.aio.insecure_channel(cluster.endpoints[0]) as channel:
+            stub = discovery_pb2_grpc.DiscoveryServiceStub(channel)
+            return len((await stub.ListMembers(request)).members) == count
+
+    await eventually(are_there)
+
+
 async def until_recorded(cluster, causes, evidence=""):
     async def is_recorded():
         request = admin_pb2.ListTransitionsRequest(group="payments")
@@ -171,6 +203,7 @@ async def until_recorded(cluster, causes, evidence=""):
     await eventually(is_recorded)
 
 
+@ALSO_ON_AN_OLD_NODEJS
 async def test_programs_with_import_and_require_fail_over_with_tls(tmp_path, stack, start):
     cluster = await stack.enter_async_context(SecureCluster(tmp_path, GROUP + 'lease = "5s"\n'))
     await with_group(cluster)
@@ -250,6 +283,15 @@ async def test_what_a_caller_gets(one_node, start):
         const again = client.withLock({ ...job, name: 'cron', noWait: true }, unused)
         await assert.rejects(again, { code: 'LOCKED' })
 
+        const [listener] = await client.withLock(job, async () => {
+          const started = client.withLock(job, () => 'its turn')
+          for (const limit of [{ noWait: true }, { timeoutMs: 1000 }]) {
+            await assert.rejects(client.withLock({ ...job, ...limit }, unused), { code: 'LOCKED' })
+          }
+          return [started]
+        })
+        assert.equal(await listener, 'its turn')
+
         const caller = new AbortController()
         assert.equal(await client.withLock({ ...job, signal: caller.signal }, (grant) => {
           caller.abort(own)
@@ -290,11 +332,22 @@ async def test_what_a_caller_gets(one_node, start):
         const watch = async () => { for await (const _ of client.watchPrimary('payments')); }
         const ended = [client.withLock(job, unused), client.run(member, untilStopped), watch()]
           .map((call) => assert.rejects(call, { code: 'CLOSED' }))
-        await Promise.all([client.close(), client.close(), ...ended, ...held])
+        ended.push(assert.rejects(held[0], { code: 'LOST', message: /closed/ }))
+        await Promise.all([client.close(), client.close(), ...ended])
         await assert.rejects(client.withLock(job, unused), { code: 'CLOSED' })
 
-        const next = new Client({ ...configFromEnv(), logger: {} })
-        await next.withLock({ ...job, noWait: true }, () => next.close())
+        const withNext = (work, signal) => {
+          const next = new Client({ ...configFromEnv(), logger: {} })
+          const call = next.withLock({ ...job, noWait: true, signal }, () => work(next))
+          return call.finally(() => next.close())
+        }
+        const closes = (next) => next.close().then(() => { throw own })
+        await assert.rejects(withNext(closes), { code: 'LOST', cause: own })
+        const finishes = async (next) => (queueMicrotask(() => next.close()), 'done')
+        assert.equal(await withNext(finishes), 'done')
+        const first = new AbortController()
+        const cancels = async (next) => (first.abort(), await next.close(), 'own')
+        assert.equal(await withNext(cancels, first.signal), 'own')
         say('all as expected')
     """
     process = await start(cluster, program)
@@ -387,6 +440,43 @@ async def test_synchronous_work_and_a_full_thread_pool_keep_a_lock(
     await until_printed(process, "result: true")
 
 
+async def test_waiters_with_a_blocked_event_loop_give_the_lock_up(one_node, stack, start):
+    cluster = await one_node(LONG_LEASE + GROUP + 'release_timeout = "1s"\n')
+    program = """
+        const calls = Array.from({ length: 40 }, () => client.withLock(lock, () => say('it ran')))
+        say('blocked')
+        blockUntilInput()
+        const codes = (await Promise.allSettled(calls)).map(({ reason }) => reason?.code)
+        say('results:', ...new Set(codes), 'only')
+        const later = client.withLock(lock, () => 'in time')
+        execSync('sleep 0.3')
+        await report(later)
+    """
+    async with coord.lock("payments", endpoints=cluster.endpoints):
+        process = await start(cluster, program)
+        await until_members(cluster, 41)
+    # That is less than a release timeout for each waiter.
+    async with coord.lock("payments", endpoints=cluster.endpoints, timeout_ms=30_000):
+        process.stdin.close()
+        await until_printed(process, "results: UNAVAILABLE only")
+    await until_printed(process, "result: in time")
+
+
+@pytest.mark.extended
+async def test_only_the_time_after_the_grant_counts_against_a_waiter(one_node, start):
+    cluster = await one_node(LONG_LEASE + GROUP + 'release_timeout = "3s"\n')
+    program = "const call = client.withLock(lock, () => 1); blockUntilInput(); await report(call)"
+    client = coord.Client(cluster.endpoints)
+    async with client:
+        async with coord.lock("payments", endpoints=cluster.endpoints):
+            process = await start(cluster, program)
+            await until_members(cluster, 2)
+            await asyncio.sleep(4)  # The loop is blocked for longer than the timeout.
+        await eventually(lambda: client.primary("payments"))
+    process.stdin.close()
+    await until_printed(process, "result: 1")
+
+
 def is_running(pid):
     with suppress(OSError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
@@ -419,6 +509,53 @@ async def test_work_that_does_not_stop_ends_with_the_process_and_its_children(
     assert b"it went on" not in await process.stdout.read()
     assert await exit_status(process) == status
     await eventually(lambda: not is_running(child))
+
+
+WRITES = """
+const file = fs.openSync(path, 'w'), write = (text) => fs.write(file, text, () => {})
+const logger = { info: write, warn: write, error: write }
+"""
+PINO = "import pino from 'pino'; const logger = pino(pino.destination({ dest: path, sync: false }))"
+WINSTON = """
+import winston from 'winston'
+const transports = [new winston.transports.File({ filename: path })]
+const logger = winston.createLogger({ transports })
+"""
+BUFFERS = """
+const logger = { info() {}, error: () => process.on('exit', () => { for (;;); }) }
+"""
+HANGS = "const logger = { info() {}, error() { fs.readFile(`${path}.fifo`, () => {}) } }"
+
+
+@pytest.mark.parametrize(
+    ("logger", "packages", "status"),
+    [
+        pytest.param(WRITES, [], 70, id="writes"),
+        extended(PINO, ["pino@9"], 70, id="pino"),
+        extended(WINSTON, ["winston@3"], 70, id="winston"),
+        extended(HANGS, [], -9, id="hangs"),
+        extended(BUFFERS, [], -9, id="hangs-at-the-exit"),
+    ],
+)
+async def test_a_forced_exit_says_why_with_a_logger_that_writes_in_the_background(
+    tmp_path, project, one_node, stack, start, logger, packages, status
+):
+    if packages:
+        install_packages(project, *packages)
+    cluster = await one_node(LONG_LEASE + GROUP + 'release_timeout = "1s"\n')
+    os.mkfifo(tmp_path / "log.fifo")
+    program = f"""
+        const path = process.argv[2]
+        {logger}
+        const logging = new Client({{ ...configFromEnv(), logger }})
+        await logging.withLock(lock, () => new Promise(() => say('working')))
+    """
+    process = await start(cluster, program, log := tmp_path / "log")
+    await until_printed(process, "working")
+    await standby(stack, cluster)
+    stack.callback(asyncio.create_task(switch_over(cluster)).cancel)
+    assert await exit_status(process) == status
+    assert b"exiting, because" in (log.read_bytes() if status > 0 else await process.stdout.read())
 
 
 @pytest.mark.extended
@@ -464,6 +601,108 @@ async def test_a_member_with_a_blocked_event_loop_gives_way_and_survives(one_nod
         term = (await client.primary("payments")).term
     process.stdin.close()
     assert await until_printed(process, "working under") > term
+
+
+async def test_the_readmes_command_ends_before_its_lock(tmp_path, one_node, stack, start, recipe):
+    cluster = await one_node(LONG_LEASE)
+    process = await start(cluster, recipe("child_process"), PIPELINE, FOLDER=str(tmp_path))
+    await until_pipeline_runs(tmp_path)
+    process.terminate()
+    async with coord.lock("invoices", endpoints=cluster.endpoints, create=True):
+        assert not await wrote_again(tmp_path)
+    assert await exit_status(process) == 1
+    assert await exit_status(await start(cluster, recipe("child_process"), "true")) == 0
+
+
+async def test_the_readmes_handler_holds_up_a_handover(one_node, stack, start, recipe):
+    """The program also gets its signal twice."""
+    cluster = await one_node(LONG_LEASE + GROUP + 'release_timeout = "1m"\n')
+    port = cluster.spare_ports[0]
+    save = """
+        async function save() {
+          console.log('saving')
+          await once(process.stdin.resume(), 'end')
+        }
+    """
+    async with AsyncExitStack() as others:
+        await eventually((await standby(others, cluster)).terms)
+        process = await start(cluster, recipe("createServer", save), "a", PORT=str(port))
+        await until_printed(process, "joined the group")
+        assert await http_status(port) == 503
+    await until_printed(process, "starting the work")
+    successor = await standby(stack, cluster)
+    write = asyncio.create_task(http_status(port))
+    await until_printed(process, "saving")
+    process.terminate()
+    await until_printed(process, "stopping the work")
+    process.terminate()
+    assert await http_status(port) == 503
+    assert not successor.terms()
+    process.stdin.close()
+    assert await write == 200
+    await eventually(successor.terms)
+    assert await exit_status(process) == 0
+
+
+async def test_the_readmes_lock_has_a_long_lease(one_node, start, recipe):
+    cluster = await one_node("")
+    settle = "const settle = () => new Promise(() => console.log('settling'))\n"
+    await until_printed(await start(cluster, recipe("orders/17", settle)), "settling")
+    state = decode_state((await admin(cluster, "Backup", admin_pb2.BackupRequest())).state)
+    assert [session.ttl_ms for session in state.sessions.values()] == [60_000]
+
+
+SUITE = """
+test('a job', async () => {
+  const client = new Client(configFromEnv())
+  timers.useFakeTimers({ now: new Date('2040-02-01') })
+  expect(await client.withLock({ name: 'job', create: true }, (grant) => {
+    timers.advanceTimersByTime(1e10)
+    return grant.valid()
+  })).toBe(true)
+  await client.close()
+  fs.appendFileSync(process.env.THREADS, `${fs.readdirSync('/proc/self/task').length} `)
+}, 60_000)
+"""
+JEST = """
+const fs = require('node:fs'), timers = jest
+jest.useFakeTimers()
+const { Client, configFromEnv } = require('coordSDK')
+"""
+VITEST = """
+import fs from 'node:fs'
+import { Client, configFromEnv } from 'coordSDK'
+import { expect, test, vi as timers } from 'vitest'
+"""
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("package", "imports", "command"),
+    [
+        ("jest@30", JEST, ["jest/bin/jest.js", "--runInBand", "--rootDir"]),
+        ("vitest@3", VITEST, ["vitest/vitest.mjs", "run", "--no-file-parallelism", "--root"]),
+    ],
+    ids=["jest", "vitest"],
+)
+async def test_a_suite_with_fake_timers_gets_its_locks_and_leaks_no_thread(
+    tmp_path, project, nodejs, one_node, package, imports, command
+):
+    install_packages(project, package)
+    cluster = await one_node(LONG_LEASE)
+    suite = project / f"suite{next(NUMBERS)}"
+    suite.mkdir()
+    for number in range(5):
+        (suite / f"{number}.test.js").write_text(imports + SUITE)
+    threads = tmp_path / "threads"
+    variables = {"COORD_ENDPOINTS": cluster.endpoints[0], "THREADS": str(threads)}
+    process = await asyncio.create_subprocess_exec(
+        nodejs, f"node_modules/{command[0]}", *command[1:], suite, cwd=project, env=variables
+    )
+    assert await process.wait() == 0
+    counts = list(map(int, threads.read_text().split()))
+    assert len(counts) == 5
+    assert counts[-1] <= counts[0] + 1
 
 
 @pytest.mark.needs("haproxy")
@@ -568,6 +807,7 @@ async def test_a_member_joins_and_leaves_on_other_routes(tmp_path, stack, start,
     assert await exit_status(member) == 0
 
 
+@ALSO_ON_AN_OLD_NODEJS
 @pytest.mark.parametrize(
     ("kind", "host", "has_ca", "message"),
     [

@@ -4,7 +4,7 @@ import shutil
 import subprocess
 
 from tests.support.requirements import ROOT, require, unavailable
-from tools.conformance.clients import install_javascript, install_node
+from tools.conformance.clients import NPM_OPTIONS, install_javascript, install_node
 
 SDK = ROOT / "sdk/node"
 
@@ -31,11 +31,16 @@ def install_released_example(folder):
     return example
 
 
-def install_newest_node(folder):
-    """Returns the path of the program."""
+def install_packages(project, *packages):
+    subprocess.run(["npm", "install", *NPM_OPTIONS, *packages], cwd=project, check=True)
+
+
+def install_nodejs(folder, version="*"):
+    """Returns the path of the program, by default the newest."""
     if not shutil.which("micromamba"):
-        unavailable("needs micromamba, to install the newest Node.js from conda-forge")
-    prefix = folder / "newest"
+        unavailable("needs micromamba, to install another Node.js from conda-forge")
+    prefix = folder / "nodejs"
     options = ("--yes", "--quiet", "--override-channels", "--channel", "conda-forge")
-    subprocess.run(["micromamba", "create", *options, "--prefix", prefix, "nodejs"], check=True)
+    package = f"nodejs={version}"
+    subprocess.run(["micromamba", "create", *options, "--prefix", prefix, package], check=True)
     return str(prefix / "bin/node")

@@ -25,7 +25,7 @@ async function serve(grant) {
 }
 
 const stopping = new AbortController()
-for (const name of ['SIGINT', 'SIGTERM']) process.once(name, () => stopping.abort())
+for (const name of ['SIGINT', 'SIGTERM']) process.on(name, () => stopping.abort())
 
 const client = new Client(configFromEnv())
 await client.run({ group, id, address, reportsReady: true, signal: stopping.signal }, serve)
