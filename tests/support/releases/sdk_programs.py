@@ -16,6 +16,12 @@ from tests.support.requirements import ROOT
 
 SOURCES = {
     "java": ("sdk/java/README.md", "sdk/java/example", "docs/how-to/java.md"),
+    "node": (
+        "sdk/node/README.md",
+        "sdk/node/examples",
+        "examples/javascript/service.js",
+        "docs/how-to/other-languages.md",
+    ),
 }
 """By language, the files and folders that users copy programs from."""
 
