@@ -616,6 +616,29 @@ def test_the_address_is_removed_after_the_program_has_stopped_and_before_the_slo
     assert harness.do("addresses_removed") == [Stopped()]
 
 
+@pytest.mark.parametrize("serving", [True, False])
+def test_the_next_agent_removes_an_inherited_address_before_the_slot_moves(serving):
+    harness = with_address(always=False)
+    if not serving:  # The address stays while the program restarts.
+        harness.exit()
+        harness.alive = False
+    harness.supervisor = resumed(harness)
+    harness.do("promoted", FIRST)
+    harness.do("joined")
+    assert harness.supervisor.serves(harness.now) == serving
+    assert Stopped() not in harness.do("demoted", FIRST) + harness.exit()
+    assert harness.do("addresses_removed") == [Stopped()]
+
+
+def test_the_next_agent_of_a_member_without_an_address_waits_for_none():
+    harness = primary(always=False)
+    harness.supervisor = resumed(harness)
+    harness.do("promoted", FIRST)
+    harness.do("joined")
+    harness.do("demoted", FIRST)
+    assert harness.exit() == [Stopped()]
+
+
 def test_a_hung_hook_does_not_keep_the_address_beyond_the_lease():
     harness = with_address(role_changes=frozenset({RoleChange.DEMOTE}))
     harness.do("demoted", FIRST)

@@ -5,6 +5,7 @@ import pytest
 from coord.core import commands as c
 from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.state import Cause
+from tests.support.core.harness import Harness
 
 
 @pytest.fixture
@@ -62,3 +63,16 @@ def test_the_grants_of_one_entry_stop_at_the_capacity_and_skip_missing_slots(clu
     ending = c.Ending(handle=a, cause=Cause.CLOSED)
     outcome = cluster.request(c.Transfer(request_id="r", endings=(ending,), grants=grants))
     assert (cluster.owners(), outcome.term) == (["b", "b", "", ""], 6)
+
+
+def test_an_entry_of_an_earlier_feature_level_still_grants_beyond_the_capacity():
+    """Otherwise a node that replays an old log would get other primaries than its peers have."""
+    cluster = Harness()
+    cluster.apply(c.RaiseLevel(level=GRANT_RULES_LEVEL - 1))
+    cluster.create(slots=2)
+    to = cluster.join("a", capacity=1).handle
+    grants = (
+        c.Grant(group="payments", slot=n, judged_term=0, judged_owner=0, to=to) for n in (0, 1)
+    )
+    cluster.apply(c.Transfer(grants=tuple(grants)))
+    assert cluster.owners() == ["a", "a"]

@@ -126,6 +126,20 @@ def test_a_leader_keeps_a_majority_that_is_slow():
     assert cluster.succession == [cluster.first]
 
 
+def test_a_follower_that_is_low_on_space_has_a_majority_until_it_is_cut_off():
+    cluster = Disks()
+    low = cluster.others[0]
+    cluster.leave_free(low, LIMIT // 2)
+    cluster.run(2)
+    for _ in range(10):
+        cluster.run(0.07)
+        status = cluster.status(low)
+        assert (status.disk, status.is_current) == (DiskGrade.LOW, True)
+    cluster.cut(low)
+    cluster.run(2)
+    assert not cluster.status(low).is_current
+
+
 def test_a_majority_of_hung_disks_is_no_majority():
     cluster = Disks()
     cluster.sync_s = dict.fromkeys(cluster.others, HUNG_S)
