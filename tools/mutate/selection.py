@@ -8,6 +8,7 @@ never a false detection.
 import ast
 import functools
 import os
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -104,7 +105,11 @@ def record(root: Path, file: str, sources: list[str], *, refresh: bool) -> list[
         return rows
 
     rows = cached(f"{sources}\n{file}\n{(root / file).read_text()}", measure, refresh=refresh)
-    return [Record(test, wall_s, cpu_s, frozenset(places)) for test, wall_s, cpu_s, places in rows]
+    # A copy of each name for each test would take hundreds of megabytes, and slow every fork.
+    return [
+        Record(test, wall_s, cpu_s, frozenset(map(sys.intern, places)))
+        for test, wall_s, cpu_s, places in rows
+    ]
 
 
 def choose(root: Path, mutant: Mutant, records: list[Record], budget_s: float) -> list[Record]:
