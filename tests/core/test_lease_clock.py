@@ -23,6 +23,13 @@ def test_only_a_gap_above_the_step_is_a_stall(waits_ms, step_ms, tick_ms):
     assert clock.tick_ms() == tick_ms
 
 
+@pytest.mark.parametrize("end", [lambda clock: clock.ended(1), LeaseClock.clear])
+def test_a_short_lease_that_has_ended_no_longer_makes_short_gaps_stalls(end):
+    clock = running(90, 9000)
+    end(clock)
+    assert (clock.read(201), clock.stalls_ms()) == (201, [])
+
+
 def test_stalls_are_reported_for_a_limited_time_and_number():
     clock = running()
     for number in range(1, STALLS_KEPT + 2):

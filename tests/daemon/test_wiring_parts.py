@@ -304,3 +304,13 @@ async def test_the_engine_uses_each_measurement_of_the_free_space(parts, monkeyp
         low = SimpleNamespace(f_bavail=32, f_frsize=1 << 20, f_files=0)
         monkeypatch.setattr("os.fstatvfs", lambda _: low)
         await until(lambda: health.space)
+
+
+async def test_the_free_space_is_measured_again_and_again_but_with_pauses(monkeypatch):
+    monkeypatch.setattr(wiring, "SPACE_CHECK_S", 0.02)
+    disk, loop = Mock(), asyncio.get_running_loop()
+    disk.measure_space_for.side_effect = OSError
+    started_s, measuring = loop.time(), asyncio.create_task(wiring._measure_space(disk, Mock()))
+    await until(lambda: disk.measure_space_for.call_count >= 3)
+    measuring.cancel()
+    assert disk.measure_space_for.call_count <= (loop.time() - started_s) / 0.01

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import threading
 import weakref
 from contextlib import suppress
 from dataclasses import replace
@@ -165,6 +166,26 @@ async def test_an_idle_node_takes_a_routine_report_without_a_step(node, is_idle,
     assert replica.step.call_count == steps
     assert "b" in [report.zone for report in node.coordinator.nodes()]
     assert replica.leader.context.levels.peer_levels == {"n2": level}
+
+
+async def test_a_routine_report_does_not_overtake_one_that_waits_for_a_step(node):
+    node.engine.idle, node.replica.state.feature_level = True, FEATURE_LEVEL
+    earlier = {"node": "n2", "feature_level": 1, "zone": "earlier"}
+    node.coordinator.receive("n2", Envelope(talk={"node_report": earlier}))
+    await node.deliver(node_report={"node": "n2", "feature_level": FEATURE_LEVEL, "zone": "later"})
+    assert [one.zone for one in node.coordinator.nodes() if one.node == "n2"] == ["later"]
+    assert node.replica.leader.context.levels.peer_levels == {"n2": FEATURE_LEVEL}
+
+
+async def test_a_node_whose_disk_hangs_still_knows_the_reports_of_the_others(node):
+    synced = threading.Event()
+    node.engine.sync = synced.wait
+    try:
+        await node.wake(must_sync=True)
+        await node.deliver(node_report={"node": "n2", "zone": "b"})
+        assert "b" in [report.zone for report in node.coordinator.nodes()]
+    finally:
+        synced.set()
 
 
 async def test_an_idle_node_still_notices_that_another_is_ahead(node):
@@ -486,6 +507,16 @@ async def test_reports_repeat_without_a_cause(idle, monkeypatch):
     await idle.start()
     await until(lambda: len(idle.talk("node_report")) >= 6)
     assert all(one != two for (one, _), (two, _) in pairwise(idle.talk("node_report")))
+
+
+async def test_reports_that_are_always_due_keep_their_gap(idle, monkeypatch):
+    monkeypatch.setattr(module, "REPORT_EVERY_MS", 0)
+    monkeypatch.setattr(module, "REPORT_GAP_MS", 30)
+    started_s = asyncio.get_running_loop().time()
+    await idle.start()
+    await until(lambda: len(idle.talk("node_report")) >= 6)
+    rounds = len(idle.talk("node_report")) / 2
+    assert asyncio.get_running_loop().time() - started_s >= (rounds - 1) * 0.029
 
 
 async def test_the_time_since_the_last_majority_starts_with_the_first(idle, monkeypatch):

@@ -162,6 +162,15 @@ def test_only_a_lossless_failover_makes_the_old_primary_expendable(fields, expen
     assert (decision.action, decision.expendable) == (PromotionStep.RECLONE, expendable)
 
 
+@pytest.mark.parametrize("fields", [{"acks": Acks.ALL}, {"synchronous_mode": SynchronousMode.OFF}])
+@pytest.mark.parametrize(
+    ("other", "action"), [("0-1-10", PromotionStep.PROMOTE), ("0-1-9", PromotionStep.WAIT)]
+)
+def test_after_a_reboot_a_second_current_standby_makes_up_for_the_primary(fields, other, action):
+    peers = {"a": None, "c": gtid(other)}
+    assert lineage.promotion(candidate("0-1-12", **fields), RECORD, peers).action is action
+
+
 def test_a_copy_loaded_from_a_dump_need_not_list_former_primaries():
     state = gtid("0-7-4,0-1-12")
     record = replace(RECORD, position=state, confirmed=state)

@@ -143,6 +143,58 @@ def test_a_reload_may_add_or_remove_on_demote(added):
     assert successor.demoted(harness.now, FIRST) == [expected]
 
 
+def test_the_next_agent_waits_for_a_program_that_is_still_starting():
+    harness = primary(always=False, checks={"it": CheckRule()})
+    harness.supervisor = resumed(harness)
+    assert harness.do("promoted", FIRST) + harness.do("joined") == []
+    assert not harness.supervisor.serves(harness.now)
+    harness.do("checked", "it", True)
+    assert harness.supervisor.serves(harness.now)
+
+
+def test_there_is_no_handoff_state_while_a_standby_is_stopping():
+    harness = Harness()
+    harness.do("started")
+    harness.do("leave")
+    assert harness.supervisor.handoff() is None
+
+
+def following(**rules):
+    """A harness whose on_standby is running."""
+    harness = Harness(role_changes=frozenset(RoleChange), **rules)
+    harness.do("follow", "b", 1)
+    assert harness.do("started") == [ChangeRole(RoleChange.STANDBY, None)]
+    return harness
+
+
+@pytest.mark.parametrize("finished", [True, False])
+def test_the_next_agent_repeats_on_standby_only_if_it_had_not_finished(finished):
+    harness = following()
+    if finished:
+        harness.do("role_change_finished", True)
+    harness.supervisor = resumed(harness)
+    actions = harness.do("follow", "b", 1) + harness.do("joined")
+    assert actions == ([] if finished else [ChangeRole(RoleChange.STANDBY, None)])
+
+
+def test_on_standby_runs_once_for_each_term_of_the_primary():
+    harness = following()
+    harness.do("role_change_finished", True)
+    assert (
+        harness.do("follow", "b", 1) + harness.do("follow", "") + harness.do("follow", "b", 1) == []
+    )
+    assert harness.do("follow", "b", 2) == [ChangeRole(RoleChange.STANDBY, None)]
+
+
+@pytest.mark.parametrize("awaits", [True, False])
+def test_a_promotion_interrupts_on_standby_once_unless_it_must_wait_for_it(awaits):
+    harness = following(awaits_standby=awaits)
+    harness.renew()
+    assert harness.do("promoted", SECOND) + harness.wait(1) == []
+    assert harness.done.count(Interrupt()) == (0 if awaits else 1)
+    assert harness.do("role_change_finished", awaits) == [ChangeRole(RoleChange.PROMOTE, SECOND)]
+
+
 def test_there_is_no_handoff_state_during_a_demotion() -> None:
     harness = primary(always=True, role_changes=frozenset(RoleChange))
     harness.do("demoted", FIRST)
@@ -625,6 +677,8 @@ def test_the_next_agent_removes_an_inherited_address_before_the_slot_moves(servi
     harness.supervisor = resumed(harness)
     harness.do("promoted", FIRST)
     harness.do("joined")
+    if not serving:
+        harness.do("started")
     assert harness.supervisor.serves(harness.now) == serving
     assert Stopped() not in harness.do("demoted", FIRST) + harness.exit()
     assert harness.do("addresses_removed") == [Stopped()]

@@ -14,6 +14,7 @@ from coord.client.lease.actions import (
     SendReleased,
     WarnAtRisk,
 )
+from coord.client.lease.schedule import HeartbeatSchedule
 from coord.client.lease.tracker import REMEMBERED_HEARTBEATS, STOP_TIMEOUT_MS, LeaseTracker
 from tests.support.client.trackers import S1, S2, only, open_session, primary, sequence, standby
 
@@ -187,6 +188,14 @@ def test_no_regular_heartbeat_follows_a_hedge_within_one_batch_of_the_nodes() ->
     tracker.tick(1000)
     tracker.hedge(1970)
     assert tracker.wake_at() == 2070
+
+
+def test_a_hedge_does_not_delay_a_heartbeat_with_news() -> None:
+    schedule = HeartbeatSchedule()
+    schedule.sent(1000, 1000, has_taken=False, hedge=False)
+    schedule.send_at(1510)
+    schedule.sent(1500, 1000, has_taken=False, hedge=True)
+    assert schedule.next_at(None) == 1510
 
 
 def test_an_accepted_term_is_confirmed_at_once_and_until_acknowledged() -> None:

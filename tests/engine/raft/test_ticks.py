@@ -85,6 +85,17 @@ def test_a_leader_with_work_needs_a_step(disturb):
     assert (leader.engine.is_idle(), tick(leader)) == (False, None)
 
 
+def test_a_follower_is_not_idle_before_its_entries_are_on_disk(follower):
+    assert follower.engine.is_idle()
+    entries = [{"index": 3, "raft_term": 2, "command": b"\0entry"}]
+    message = Raft(
+        raft_term=2, append={"previous_index": 2, "previous_term": 2, "entries": entries}
+    )
+    follower.engine.receive("n2", message)
+    assert follower.engine.step().must_sync
+    assert not follower.engine.is_idle()
+
+
 def test_a_leader_that_is_low_on_space_steps_to_send_its_heartbeats():
     leader = idle_leader(free_bytes_min=1 << 62)
     for _ in range(3):

@@ -192,6 +192,28 @@ def can_confirm_without(standby: str, *lists: tuple[str, ...]) -> bool:
     return False
 
 
+def test_commits_are_protected_only_while_they_wait_for_every_promotable_standby():
+    assert not FakePrimary().sync.protects_commits
+    sync, without_b = FakePrimary().settled().sync, SetPromotable(("a", "c"))
+    assert sync.protects_commits
+    assert sync.drops_complete_standby(without_b)
+    sync.bypassed(["b"])
+    assert not sync.protects_commits
+    assert not sync.drops_complete_standby(without_b), "b may lack a commit, so this cannot wait"
+
+
+def test_a_standby_that_returns_must_reach_the_present_position():
+    primary = FakePrimary().settled()
+    primary.now += RECONNECT_MS + 1
+    primary.observe(20, c=20)
+    for _ in range(2):
+        primary.observe(30, b=20, c=30)
+        primary.now += SETTLE_MS
+    assert (set(primary.sync.awaited), primary.sync.promotable) == ({"b", "c"}, ("a", "c"))
+    primary.observe(30, b=30, c=30)
+    assert primary.sync.promotable == ("a", "c", "b")
+
+
 def test_no_mix_of_two_lists_confirms_a_commit_without_a_promotable_standby() -> None:
     assert can_confirm_without("b", ("b", "c"), ("b", "c", "d"))
     lists = [names for size in range(1, 5) for names in permutations("bcde", size)]
