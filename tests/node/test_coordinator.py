@@ -200,6 +200,13 @@ async def test_an_idle_node_still_notices_that_another_is_ahead(node):
     assert monitor.behind
 
 
+async def test_a_node_that_hears_no_other_notices_that_it_is_isolated(node):
+    node.replica.state.roster, node.engine.quorum = initial_roster(NAMES), False
+    for _ in range(30):
+        node.coordinator.check_progress()
+    assert node.coordinator.apply_monitor.isolated
+
+
 async def test_ticks_do_not_postpone_a_wakeup_or_outlast_it():
     tick = Mock()
     await asyncio.wait_for(Wakeup(lambda: 1, tick).sleep(20), 30)

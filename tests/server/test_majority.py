@@ -29,6 +29,17 @@ async def test_nothing_is_committed_before_a_follower_has_synced_it():
         assert (await write).index > before
 
 
+async def test_only_a_barrier_that_commits_writes_to_the_log():
+    """The metrics measure the time of a commit with one."""
+    async with running() as cluster:
+        node = cluster.followers[0]
+        before = node.state.applied
+        await node.coordinator.read_barrier()
+        assert node.state.applied == before
+        await node.coordinator.read_barrier(commits=True)
+        assert node.state.applied > before
+
+
 async def test_no_vote_is_sent_before_it_is_synced():
     async with running() as cluster:
         candidate, other = cluster.followers
