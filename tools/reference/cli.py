@@ -7,6 +7,7 @@ import click
 
 from coord.agent.cli import agent
 from coord.cli.main import cli
+from coord.core.spec import GROUP_SETTINGS
 from coord.daemon.main import main as coordd
 
 HELP_WIDTH = 100
@@ -18,6 +19,12 @@ COMMON_HELP = re.compile(
     re.MULTILINE,
 )
 """That of `--request-id` and `--dry-run`, which the page's opening has."""
+SETTING_COMMANDS = ("coordctl group create", "coordctl group set")
+SETTING_NAMES = "|".join(setting.name.replace("_", "-") for setting in GROUP_SETTINGS)
+SETTING_HELP = re.compile(
+    rf"^(  --(?:{SETTING_NAMES})(?: \S+)+)(?:  .*)?(?:\n {{8,}}.*)*", re.MULTILINE
+)
+"""The option for a group setting, and then its help, which the page on configuration has."""
 
 
 def render() -> Iterator[str]:
@@ -34,6 +41,9 @@ def _render_command(context: click.Context) -> Iterator[str]:
     text = REPEATED_OPTIONS.sub("", click.unstyle(command.get_help(context)))
     text = COMMON_HELP.sub("", text)
     yield f"{'###' if context.parent else '##'} {context.command_path}\n"
+    if context.command_path in SETTING_COMMANDS:
+        text = SETTING_HELP.sub(r"\1", text)
+        yield "[Group settings](configuration.md#group-settings) explains these options.\n"
     yield f"```text\n{text}\n```\n"
     if isinstance(command, click.Group):
         for name, child in sorted(command.commands.items()):

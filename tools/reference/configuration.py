@@ -1,5 +1,6 @@
 """docs/reference/configuration.md: cluster.toml and the settings of a group."""
 
+import re
 from collections.abc import Iterator
 
 from coord.config.durations import format_duration
@@ -7,11 +8,16 @@ from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from tools.reference import ROOT
 from tools.reference.pages import code_list, table
 
+SAMPLE_SETTING = re.compile(
+    rf"^# ({'|'.join(setting.name for setting in GROUP_SETTINGS)}) = .*\n", re.MULTILINE
+)
+"""A group setting in the example. The page leaves it out, because its table has them all."""
+
 
 def render() -> Iterator[str]:
     yield "## cluster.toml\n"
-    yield "This is the repository's example, which shows every key.\n"
-    yield f"```toml\n{(ROOT / 'cluster.toml').read_text()}```\n"
+    yield "This example shows every key except the [group settings](#group-settings).\n"
+    yield f"```toml\n{SAMPLE_SETTING.sub('', (ROOT / 'cluster.toml').read_text())}```\n"
     yield "## Group settings\n"
     yield "Each is a key of `[[group]]` and, with dashes, an option of `coordctl group create` and"
     yield "`coordctl group set`. [Failover](../explanation/failover.md) explains how they"
