@@ -63,17 +63,13 @@ class Member(MemberAliases):
     the main thread's event loop.
 
     - `on_promote`: start the work. Callers are sent to the member when this has returned, or,
-      unless `run_while_primary` waits for it, after 10 s. If it raises, the member steps down, and
-      waits 0.5 s before it accepts the slot again. The wait doubles with each failure, up to 10 s.
+      unless `run_while_primary` waits for it, after 10 s. If it raises, the member steps down.
     - `on_demote`: the member is no longer primary; stop the work. The slot moves when this returns
       or raises, so keep it short. A running `on_promote` coroutine is cancelled first.
     - `on_at_risk`: the lease ends soon unless a heartbeat is acknowledged.
 
-    After a demotion, the member renews its lease while the work stops, up to the group's
-    `release_timeout`. Code that still runs then is cancelled again, and a second later the process
-    exits with status 70. That happens sooner if the lease would end first. A primary whose event
-    loop is blocked also keeps its lease for `release_timeout`, and then exits if the code is
-    running. docs/how-to/sdk-stopping.md says which threads and processes count.
+    Code that has not stopped within the group's `release_timeout` ends the process with status 70.
+    docs/how-to/sdk-stopping.md says when that happens, and which threads and processes count.
     """
 
     @accept_old_keywords

@@ -244,20 +244,19 @@ class Member(SyncMemberAliases):
         return self._member.is_primary(slot)
 
     def term(self, slot: int = 0) -> int | None:
-        """The slot's term (its fencing token), or None if this member is not its primary."""
+        """See `coord.Member.term`."""
         return self._member.term(slot)
 
     def terms(self) -> dict[int, int]:
-        """Slot -> term, for every slot that this member owns right now."""
+        """See `coord.Member.terms`."""
         return self._member.terms()
 
     def lease_left_ms(self) -> int:
-        """How long this member keeps its slots if no further heartbeat is acknowledged."""
+        """See `coord.Member.lease_left_ms`."""
         return self._member.lease_left_ms()
 
     def in_failsafe(self) -> bool:
-        """Whether this member is primary only because the other members promise not to take
-        over."""
+        """See `coord.Member.in_failsafe`."""
         return self._member.in_failsafe()
 
     def connection(self) -> ConnectionStatus:
@@ -265,7 +264,7 @@ class Member(SyncMemberAliases):
         return self._member.connection()
 
     def primary(self, slot: int = 0) -> Primary | None:
-        """The slot's owner as last reported to this member; may be stale."""
+        """See `coord.Member.primary`."""
         return self._member.primary(slot)
 
     def until_primary(self, slot: int = 0, timeout_ms: int | None = None) -> Grant:

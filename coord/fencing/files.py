@@ -1,10 +1,9 @@
-"""Guards for files, and for objects in stores that support conditional writes.
+"""Guards for files, and for objects in stores that support conditional writes."""
 
-The highest term seen is stored in the name of an empty file next to the guarded one: a name changes
-atomically, but a crash can tear content. A writer creates a temporary file, checks the term, and
-renames the file. A newer term stores its mark and then deletes older temporary files. So an old
-writer either sees the mark or fails to rename, and nobody has to wait for one that is frozen.
-"""
+# The highest term seen is stored in the name of an empty file next to the guarded one: a name
+# changes atomically, but a crash can tear content. A writer creates a temporary file, checks the
+# term, and renames the file. A newer term stores its mark and then deletes older temporary files.
+# So an old writer either sees the mark or fails to rename, and nobody waits for one that is frozen.
 
 import errno
 import fcntl

@@ -1,9 +1,11 @@
 """Redis: a Lua script checks the term and runs the commands atomically.
 
-Lua's numbers are exact only up to 2^53 and terms can be larger, so terms are compared as
-zero-padded strings. The fence is only as durable as Redis: if a Redis failover loses the last
-seconds of writes, it may lose the newest term with them.
+The fence is only as durable as Redis: if a Redis failover loses the last seconds of writes, it may
+lose the newest term with them.
 """
+
+# Lua's numbers are exact only up to 2^53 and terms can be larger, so terms are compared as
+# zero-padded strings.
 
 from collections.abc import Sequence
 from typing import Any, Final, Protocol, TypeAlias

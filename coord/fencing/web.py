@@ -3,10 +3,9 @@
     app = TermMiddleware(app, Fences("payments"))                       # ASGI
     application = WsgiTermMiddleware(application, Fences("payments"))   # WSGI
 
-The primary sends `coord.fencing.terms.headers(term)` with each request. Reads (GET, HEAD, OPTIONS)
-need no term, and WebSockets are not checked. The middleware returns 409 for a stale term, 400 for a
-missing or malformed one, and 503 if a request of an older primary does not finish in time. The body
-is JSON with the error's `reason`, `message` and `facts`.
+The primary sends `coord.fencing.terms.headers(term)` with each request. docs/how-to/fencing.md
+lists the requests that are refused. The body of a refusal is JSON with the error's `reason`,
+`message` and `facts`.
 """
 
 import json

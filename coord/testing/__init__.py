@@ -2,18 +2,10 @@
 
 `Member` and `SyncMember` need no cluster: the test promotes and demotes them.
 
-    async with coord.testing.Member("payments", "a", on_promote=start, on_demote=stop) as member:
-        grant = await member.promote()
-        await member.demote()
-
 Within `Locks`, or with the fixture `coord_locks`, locks need no cluster either.
 
 `Cluster` runs real nodes on free ports. With `pytest_plugins = ["coord.testing"]` in the top-level
 conftest.py, the fixture `coord_cluster` gives each test its own.
-
-    def test_takeover(coord_cluster):
-        with coord.sync.Member("payments", "a", endpoints=coord_cluster.endpoints) as member:
-            member.until_primary()
 
 Only the fixtures need pytest. conftest.py may also import this package: the word
 PYTEST_DONT_REWRITE, here in its docstring, keeps pytest from warning about that.

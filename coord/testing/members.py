@@ -28,7 +28,7 @@ class Member(aio.Member):
     - Its lease lasts a day, and `report` does not affect its role.
     - Members do not know of each other, so two can be primary at once, as a fencing test needs.
     - `end_stuck_callbacks` is false by default, so that it does not end the test run.
-    - Its release timeout is 10 s, a group's default.
+    - Its release timeout is a group's default.
     - What a demotion cancels or waits for is reported as a RuntimeWarning too, not only logged.
 
     The methods below raise TimeoutError if the code under test has not reacted after 15 s.

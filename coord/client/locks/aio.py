@@ -46,14 +46,8 @@ def lock(
     or the process ends sooner.
 
     If the lease is about to end or is lost, the block is cancelled and `async with` raises
-    LockLost. A switchover only sets `grant.stop`, and cancels the block after the group's
-    `release_timeout`. A block that does not end then ends the process, as a member's work does.
-    After an outage, it may run on if the nodes show in time that nobody else has held the lock.
-
-    The lock is released when the block ends, except that it waits for a job in a thread or an
-    asyncio subprocess that the block was awaiting when it was cancelled. With `track_work=True` it
-    waits for all jobs, tasks, threads and processes that the block has started, and with
-    `track_work=False` for nothing.
+    LockLost. docs/how-to/lock.md says when else the block must end, and how `track_work` changes
+    what the release waits for.
 
     The other options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
     `host_clock`, `open_timeout_ms` and `end_stuck_callbacks`. Their defaults are read from the
