@@ -178,11 +178,14 @@ final class Call<Q, R> implements AutoCloseable {
 
   @Override
   public void close() {
-    if (call != null && !(answered && method.getType() == MethodType.UNARY)) {
-      call.cancel("the caller has left", null);
-    }
-    if (connection != null) {
-      client.connections.release(connection, failed);
+    try {
+      if (call != null && !(answered && method.getType() == MethodType.UNARY)) {
+        call.cancel("the caller has left", null);
+      }
+    } finally {
+      if (connection != null) {
+        client.connections.release(connection, failed);
+      }
     }
   }
 

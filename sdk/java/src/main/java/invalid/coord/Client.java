@@ -1,7 +1,6 @@
 package invalid.coord;
 
 import static invalid.coord.Time.NEVER;
-import static java.util.concurrent.TimeUnit.SECONDS;
 
 import invalid.coord.Run.Urgency;
 import java.nio.file.Path;
@@ -32,6 +31,7 @@ public final class Client implements AutoCloseable {
   final Log log = new Log();
   final Clock clock = Clock.ofSystem();
   final Connections connections = new Connections(threads);
+  final Shutdown shutdown = new Shutdown(this);
   final Credentials credentials;
   final Cluster cluster;
   final Discovery discovery;
@@ -46,11 +46,9 @@ public final class Client implements AutoCloseable {
   final Map<List<String>, Backoff> backoffs = new ConcurrentHashMap<>();
 
   private final List<String> endpoints;
-  private final Shutdown shutdown = new Shutdown(this);
   private final Object starting = new Object();
   private volatile boolean closed;
 
-  @SuppressWarnings("FutureReturnValueIgnored")
   private Client(Builder settings) {
     boolean hasTls = settings.caFile != null;
     endpoints = settings.endpoints.stream().map(text -> address(text, hasTls)).distinct().toList();
@@ -65,15 +63,32 @@ public final class Client implements AutoCloseable {
     credentials = new Credentials(settings, threads, log);
     cluster = Cluster.of(settings.cluster, endpoints);
     discovery = new Discovery(this, endpoints, settings.onlyEndpoints);
-    hostClock = clock.followHost(settings.hostClock, threads, log);
-    threads.timer.scheduleWithFixedDelay(credentials::refresh, 5, 5, SECONDS);
-    threads.execute(() -> log.write(threads));
-    if (!settings.onlyEndpoints) {
-      threads.execute(discovery::followNodes);
+    try {
+      hostClock = clock.followHost(settings.hostClock, threads, log);
+      threads.keepSpares();
+      Exit.prepare(threads);
+      threads.repeat(this::maintain);
+      threads.repeat(log::writeNext);
+      if (!settings.onlyEndpoints) {
+        threads.repeat(discovery::followNodes);
+      }
+    } catch (OutOfMemoryError e) {
+      threads.close();
+      throw e;
     }
     if (settings.shutdownHook) {
       shutdown.installHook();
     }
+  }
+
+  @SuppressWarnings("FutureReturnValueIgnored")
+  private void maintain() throws InterruptedException {
+    for (int second = 0; second < 5; second++) {
+      Thread.sleep(1000);
+      threads.keepSpares();
+    }
+    credentials.refresh();
+    connections.closeUnused();
   }
 
   /** Begins a client. Only its endpoints are required. */
@@ -168,13 +183,15 @@ public final class Client implements AutoCloseable {
   /**
    * Ends all calls, waits until their work has returned and up to 1.5 s for its release, and ends
    * the client's threads. It waits even in a thread that is interrupted. If the client's own work
-   * calls it, it returns at once, and the rest happens when that work has returned.
+   * calls it, it returns at once, and the rest happens when that work has returned. Work that has
+   * called System.exit cannot return, so it is neither awaited nor released.
    */
   @Override
   public void close() {
-    Thread closer = shutdown.begin();
-    if (!Worker.isInside(session -> session.client == this)) {
-      Threads.join(closer);
+    if (Worker.isInside(session -> session.client == this)) {
+      shutdown.begin();
+    } else {
+      shutdown.complete();
     }
   }
 
@@ -192,7 +209,8 @@ public final class Client implements AutoCloseable {
     Throwable result = null;
     if (session != null) {
       session.cancel(null);
-      result = session.left.join();
+      session.awaitWork();
+      result = session.left.getNow(null);
       session.awaitRelease(Session.CLOSE_WAIT);
     }
     log.flush();
@@ -223,9 +241,9 @@ public final class Client implements AutoCloseable {
   Session start(Session session) {
     synchronized (starting) {
       checkOpen();
-      sessions.add(session);
       try {
-        threads.execute(session::loop);
+        sessions.add(session);
+        threads.start(session::loop);
       } catch (OutOfMemoryError e) {
         sessions.remove(session);
         throw e;
@@ -396,8 +414,10 @@ public final class Client implements AutoCloseable {
      * Checks the settings and reads their files. It does not connect yet.
      *
      * @throws IllegalArgumentException if a setting or a file is unusable
+     * @throws IllegalStateException if the program's gRPC or protobuf is unusable
      */
     public Client build() {
+      Libraries.load();
       return new Client(this);
     }
   }

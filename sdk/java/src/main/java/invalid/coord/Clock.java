@@ -97,7 +97,7 @@ final class Clock {
       long value = boot.source.read();
       long shown = bootOffset.update(value - steady.getAsLong(), value + boot.resolution - began);
       lost = tells ? shown : lost;
-    } catch (IOException e) { // As without a free file descriptor.
+    } catch (IOException | OutOfMemoryError e) { // As without a free file descriptor.
       bootOffset.known = false;
     }
     base += lost;
@@ -118,7 +118,7 @@ final class Clock {
       }
       Host host = new Host(new Reference(() -> readSeconds(RTC), SECOND));
       host.measure();
-      threads.execute(() -> host.follow(log));
+      threads.repeat(() -> host.follow(log));
       return "rtc";
     } catch (IOException e) {
       if (setting.isEmpty()) {
@@ -158,7 +158,7 @@ final class Clock {
         try {
           measure();
           failures = 0;
-        } catch (IOException | OutOfMemoryError e) {
+        } catch (IOException e) {
           if (++failures == 75) {
             log.warn("cannot read the host clock, so a pause of this machine goes unnoticed: " + e);
           }

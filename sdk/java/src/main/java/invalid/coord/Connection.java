@@ -7,28 +7,33 @@ import java.net.InetAddress;
 import java.net.InetSocketAddress;
 import java.net.Proxy;
 import java.net.Socket;
+import java.net.URI;
+import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import javax.net.SocketFactory;
 
 /**
  * A channel to one endpoint. It makes the channel's sockets itself, because gRPC would neither
- * limit nor abort a connection attempt or a handshake, each of which blocks a thread.
+ * limit nor abort a connection attempt or a handshake, each of which blocks a thread. It also
+ * resolves the host, because gRPC refuses names that a URI cannot have, such as coord_1.
  */
 final class Connection extends SocketFactory {
-  private static final Map<String, ?> SHUFFLE =
-      Map.of(
-          "loadBalancingConfig", List.of(Map.of("pick_first", Map.of("shuffleAddressList", true))));
-
   final String endpoint;
   final Credentials.Contents credentials;
 
   /** The calls in progress. {@link Connections} guards it. */
   int calls;
 
+  private final String host;
+  private final int port;
   private final Threads threads;
+
+  /** It keeps a thread for writing, so that no other task can delay a heartbeat. */
+  private final Pool transport;
+
   private final Set<Socket> sockets = ConcurrentHashMap.newKeySet();
   private volatile boolean closed;
   private ManagedChannel channel;
@@ -37,6 +42,9 @@ final class Connection extends SocketFactory {
     this.endpoint = endpoint;
     this.credentials = credentials;
     this.threads = threads;
+    host = endpoint.substring(0, endpoint.lastIndexOf(':'));
+    port = Integer.parseInt(endpoint.substring(host.length() + 1));
+    transport = new Pool(threads.pool, 1);
   }
 
   synchronized ManagedChannel channel() {
@@ -44,10 +52,12 @@ final class Connection extends SocketFactory {
       throw new CoordException.Closed();
     }
     if (channel == null) {
-      var builder = OkHttpChannelBuilder.forTarget("dns:///" + endpoint).socketFactory(this);
-      builder.directExecutor().offloadExecutor(threads.pool).transportExecutor(threads.pool);
+      // Only the port of this target is used.
+      var builder = OkHttpChannelBuilder.forTarget("dns:///127.0.0.1:" + port).socketFactory(this);
+      builder.overrideAuthority(authority());
+      builder.directExecutor().offloadExecutor(Runnable::run).transportExecutor(transport);
       builder.scheduledExecutorService(threads.timer).proxyDetector(address -> null);
-      builder.disableServiceConfigLookUp().defaultServiceConfig(SHUFFLE).disableRetry();
+      builder.disableServiceConfigLookUp().disableRetry();
       builder.maxInboundMessageSize(64 << 20).flowControlWindow(1 << 20);
       if (credentials.tls() == null) {
         builder.usePlaintext();
@@ -62,7 +72,18 @@ final class Connection extends SocketFactory {
     return channel;
   }
 
+  /** The form in which gRPC finds the host, and can compare it with a certificate. */
+  private String authority() {
+    InetAddress literal = Directory.ipv6(endpoint);
+    if (literal != null) {
+      String full = literal.getHostAddress();
+      return (full.contains(":") ? "[" + full + "]" : full) + ":" + port;
+    }
+    return URI.create("//" + endpoint).getHost() == null ? host : endpoint;
+  }
+
   void close() {
+    transport.close();
     closeSockets();
     synchronized (this) {
       if (channel != null) {
@@ -82,8 +103,22 @@ final class Connection extends SocketFactory {
     }
   }
 
-  @Override
-  public Socket createSocket(InetAddress host, int port) throws IOException {
+  /** Tries the endpoint's addresses in random order, so that one that hangs is not always first. */
+  private Socket connect() throws IOException {
+    List<InetAddress> addresses = Arrays.asList(InetAddress.getAllByName(host));
+    Collections.shuffle(addresses);
+    for (int i = 0; ; i++) {
+      try {
+        return connect(addresses.get(i));
+      } catch (IOException e) {
+        if (i == addresses.size() - 1) {
+          throw e;
+        }
+      }
+    }
+  }
+
+  private Socket connect(InetAddress address) throws IOException {
     Socket socket = new Socket(Proxy.NO_PROXY);
     sockets.removeIf(Socket::isClosed);
     sockets.add(socket);
@@ -91,7 +126,7 @@ final class Connection extends SocketFactory {
       if (closed) {
         throw new IOException("the connection is closed");
       }
-      socket.connect(new InetSocketAddress(host, port), 5000);
+      socket.connect(new InetSocketAddress(address, port), 5000);
       return socket;
     } catch (IOException e) {
       socket.close();
@@ -100,8 +135,13 @@ final class Connection extends SocketFactory {
   }
 
   @Override
-  public Socket createSocket(String host, int port) throws IOException {
-    return createSocket(InetAddress.getByName(host), port);
+  public Socket createSocket(InetAddress ignoredHost, int ignoredPort) throws IOException {
+    return connect();
+  }
+
+  @Override
+  public Socket createSocket(String ignoredHost, int ignoredPort) throws IOException {
+    return connect();
   }
 
   @Override

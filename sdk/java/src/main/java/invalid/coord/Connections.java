@@ -59,6 +59,15 @@ final class Connections {
     }
   }
 
+  /** Closes those that are left over from a time when the heap was full. */
+  synchronized void closeUnused() {
+    for (Connection connection : open) {
+      if (forNewCalls.get(connection.endpoint) != connection) {
+        retire(connection);
+      }
+    }
+  }
+
   private synchronized void forget(Connection connection) {
     open.remove(connection);
   }

@@ -78,6 +78,7 @@ final class Directory {
 
   static boolean isAddress(String address) {
     return ADDRESS.matcher(address).matches()
+        && (!address.startsWith("[") || ipv6(address) != null)
         && Integer.parseInt(address.substring(address.lastIndexOf(':') + 1)) < 65536;
   }
 
@@ -91,10 +92,10 @@ final class Directory {
     return ip == null ? address.startsWith("0.0.0.0:") : ip.isAnyLocalAddress();
   }
 
-  /** Null for any other kind of address. It asks no name server. */
-  private static InetAddress ipv6(String address) {
+  /** Null for any other kind of address. It ignores a zone, and asks no name server. */
+  static InetAddress ipv6(String address) {
     try {
-      String host = address.substring(0, address.lastIndexOf(':'));
+      String host = address.substring(0, address.lastIndexOf(':')).replaceFirst("%\\w+", "");
       return host.startsWith("[") && host.contains(":") ? InetAddress.getByName(host) : null;
     } catch (UnknownHostException e) {
       return null;

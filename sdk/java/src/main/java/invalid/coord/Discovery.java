@@ -16,7 +16,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Supplier;
 
 /** How a client finds its cluster and that cluster's nodes, and which it tries next. */
@@ -29,12 +28,14 @@ final class Discovery {
 
   private record Answer(String endpoint, ResponseHeader header, CoordException error) {}
 
+  private static final Survey NO_ANSWERS = new Survey(Map.of(), Map.of());
+
   private final Client client;
   private final Cluster cluster;
   private final List<String> configured;
   private final boolean onlyConfigured;
   private final Semaphore listChanged = new Semaphore(1); // An earlier client may have left work.
-  private final AtomicBoolean seeksRestore = new AtomicBoolean();
+  private CompletableFuture<Void> restoreSearch = CompletableFuture.completedFuture(null);
   private CompletableFuture<Survey> firstContact = CompletableFuture.completedFuture(null);
 
   /** The endpoint at which new calls begin. */
@@ -132,7 +133,7 @@ final class Discovery {
   }
 
   private void makeContact(CompletableFuture<Survey> contact) throws InterruptedException {
-    Survey survey = new Survey(Map.of(), Map.of());
+    Survey survey = NO_ANSWERS;
     try {
       survey = survey(configured, Metadata::new);
       adopt(survey.answers);
@@ -210,28 +211,24 @@ final class Discovery {
         throw new CoordException("the node has not joined a cluster yet", null);
       }
       return new Answer(endpoint, header, null);
-    } catch (RuntimeException e) {
+    } catch (RuntimeException | Error e) {
       return new Answer(endpoint, null, Failures.wrap(e));
     }
   }
 
   /** Looks in the background for a cluster that was restored from the client's. */
-  void followRestore() {
-    if (!seeksRestore.getAndSet(true)) {
-      client.threads.execute(
-          () -> {
-            try {
-              Identity before = cluster.identity();
-              if (cluster.followRestore(survey(allEndpoints(), Metadata::new).answers)) {
-                client.log.warn(
-                    "moving to a restored cluster: from=" + before + " to=" + cluster.identity());
-              }
-              Thread.sleep(1000);
-            } finally {
-              seeksRestore.set(false);
-            }
-          });
+  synchronized void followRestore() {
+    if (restoreSearch.isDone()) {
+      restoreSearch = client.threads.submit(this::seekRestore);
     }
+  }
+
+  private void seekRestore() throws InterruptedException {
+    Identity before = cluster.identity();
+    if (cluster.followRestore(survey(allEndpoints(), Metadata::new).answers)) {
+      client.log.warn("moving to a restored cluster: from=" + before + " to=" + cluster.identity());
+    }
+    Thread.sleep(1000);
   }
 
   /** Tests new addresses, and keeps the list current, until the client closes. */

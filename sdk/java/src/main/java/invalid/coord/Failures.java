@@ -25,13 +25,16 @@ final class Failures {
     return error instanceof CoordException own ? own : new CoordException(error.toString(), error);
   }
 
-  /** Returns an error if all endpoints refuse the caller, and otherwise null. */
+  /** Returns an error if all endpoints refuse the caller or none can work, and otherwise null. */
   CoordException add(String endpoint, CoordException error) {
     count++;
     last = error;
     List<String> endpoints = client.discovery.endpoints();
     CoordException refusal = null;
-    if (error instanceof CoordException.Denied) {
+    LinkageError unusable = linkageError(error);
+    if (unusable != null) {
+      refusal = new CoordException(Libraries.REMEDY + " (" + unusable + ")", unusable);
+    } else if (error instanceof CoordException.Denied) {
       denied.add(endpoint);
       refusal = denied.containsAll(endpoints) ? error : null;
     } else if (error instanceof CoordException.Foreign) {
@@ -43,6 +46,16 @@ final class Failures {
       client.log.warn("cannot use a node: endpoint=" + endpoint + " error=" + text);
     }
     return refusal;
+  }
+
+  /** No further attempt helps after one. */
+  private static LinkageError linkageError(Throwable error) {
+    for (int depth = 0; error != null && depth < 16; depth++, error = error.getCause()) {
+      if (error instanceof LinkageError found && !Threads.isShortage(found)) {
+        return found;
+      }
+    }
+    return null;
   }
 
   /** The time before the next connection. */

@@ -55,7 +55,7 @@ final class Lease {
   }
 
   /** Not acknowledged, oldest first. */
-  private final ArrayDeque<Heartbeat> sent = new ArrayDeque<>();
+  private final ArrayDeque<Heartbeat> sent = new ArrayDeque<>(64);
 
   private long lastBeat;
 

@@ -18,6 +18,7 @@ public final class Lock {
 
   /** The name has 1 to 512 bytes of UTF-8, and means the same lock in every language. */
   public static Lock named(String name) {
+    Libraries.load();
     var open = Open.newBuilder().setGroup(Names.lockGroup(name));
     return new Lock(open.setCapacity(1).setLock(LockMode.LOCK_MODE_WAIT), 0, 0);
   }

@@ -67,11 +67,18 @@ final class LockUse {
   private Throwable hold(Session session, Work<?> job, Throwable givenUp, Wait working) {
     Worker worker = session.granted.getNow(null);
     if (worker != null && givenUp == null) {
-      working.onCancel(cause -> worker.signal.stop(cause.getMessage()));
+      try {
+        working.onCancel(cause -> worker.signal.stop(cause.getMessage()));
+      } catch (RuntimeException | Error e) {
+        givenUp = e;
+      }
+    }
+    if (worker != null && givenUp == null) {
       worker.perform(job);
     } else if (worker != null) {
-      session.stopped(worker, null);
+      worker.skip(null);
     }
+    Wait.join(session.left);
     Throwable result = session.left.join();
     result = givenUp == null ? result : givenUp;
     boolean patient = worker != null && !(result instanceof InterruptedException);

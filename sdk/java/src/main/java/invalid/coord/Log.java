@@ -32,24 +32,25 @@ final class Log {
     return records.offer(record);
   }
 
-  /** Writes records until the threads are closed. An appender may swallow the interruption. */
-  void write(Threads threads) throws InterruptedException {
-    while (!threads.pool.isShutdown()) {
-      try {
-        records.take().run();
-      } catch (RuntimeException | Error ignored) {
-        // There is nowhere to report that, and the next record may work.
-      }
+  /** Waits for a record, and writes it. */
+  void writeNext() throws InterruptedException {
+    Runnable record = records.take();
+    try {
+      record.run();
+    } catch (RuntimeException | Error ignored) {
+      // There is nowhere to report that, and the next record may work.
     }
   }
 
   /** Waits briefly for the records so far, since the program may exit next. */
   void flush() {
-    var written = new CompletableFuture<Void>();
-    if (add(() -> written.complete(null))) {
-      try (Wait wait = new Wait(Urgency.URGENT, Urgency.CRITICAL)) {
+    try (Wait wait = new Wait(Urgency.URGENT, Urgency.CRITICAL)) {
+      var written = new CompletableFuture<Void>();
+      if (add(() -> written.complete(null))) {
         wait.briefly(written, Wait.BRIEF);
       }
+    } catch (OutOfMemoryError ignored) {
+      // The caller's result matters more.
     }
   }
 }

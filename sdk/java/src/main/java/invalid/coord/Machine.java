@@ -38,12 +38,17 @@ import java.util.function.Supplier;
  * must stop, and what is sent. It does no I/O and reads no clock; times are positive, so 0 is in
  * the past. Call {@link #step} after any other method that changes it.
  *
+ * <p>Any allocation may fail. The method's message or output is then lost, as on a network, and
+ * {@link #resend} makes up for it. {@link #supervise}, {@link #stopped} and {@link #leave} allocate
+ * nothing.
+ *
  * <p>The numbers of rules are those of docs/reference/protocol.md.
  */
 final class Machine {
   static final String EXPIRED = "the lease was not renewed in time";
   private static final String LEAVING = "the member is leaving";
   private static final long REPEAT_INTERVAL = 200 * MS; // For Close, Handover and Withdraw.
+  private static final long MOMENT = 250 * MS;
   private static final int MAX_TERMS = 10_000; // In one message. Nodes accept 256 KiB.
 
   private static final class Slot {
@@ -63,6 +68,12 @@ final class Machine {
   /** How far the wall clock is ahead of the member's. It only aligns heartbeats. */
   long wallOffset;
 
+  /** The work that has to run, or has not stopped yet. The caller only reads it. */
+  final List<Run> runs = new ArrayList<>();
+
+  /** The JVM runs its shutdown hooks. They would not finish if a release timeout ended it. */
+  boolean exiting;
+
   private final Open.Builder open; // It has a request id from its sending until it is decided.
   private final boolean isLock;
   private final long wantedMargin;
@@ -73,7 +84,6 @@ final class Machine {
   private ByteString closing; // An ended session that the nodes keep until they get Close.
   private long releaseTimeout = 10 * SECOND;
   private long sequence;
-  private int running; // Slots that have a run.
   private long openAt;
   private long repeatAt;
   private long steppedAt;
@@ -147,11 +157,11 @@ final class Machine {
       end(now, "a newer session has replaced this one", false);
     }
     lease = new Lease(now, opened, wantedMargin);
+    closing = null;
+    open.clearRequestId().setResumeToken(opened.getResumeToken());
     if (lease.margin < wantedMargin) {
       out.warnings.add("the stop margin is cut to half of the lease: raise the group's lease");
     }
-    closing = null;
-    open.clearRequestId().setResumeToken(opened.getResumeToken());
     return true;
   }
 
@@ -206,7 +216,7 @@ final class Machine {
       end(now, why, closed.getCause().equals("refused"));
       return true;
     }
-    if (running == 0 && closed.getSessionId().equals(closing)) {
+    if (runs.isEmpty() && closed.getSessionId().equals(closing)) {
       closing = null;
       return true;
     }
@@ -324,7 +334,8 @@ final class Machine {
 
   private void giveUp(long now, Run run, String cause) {
     if (run.cause == null) {
-      slot(run.slot).givenUp = max(slot(run.slot).givenUp, run.term); // Rule 6.
+      Slot slot = slots.get(run.key);
+      slot.givenUp = max(slot.givenUp, run.term); // Rule 6.
       stop(now, run, cause);
     }
   }
@@ -335,7 +346,6 @@ final class Machine {
     if (now >= run.exitAt()) {
       run.graceEnd = now + run.margin;
     }
-    out.stop.add(run);
   }
 
   /** Records that callers may be sent to the work. */
@@ -348,20 +358,28 @@ final class Machine {
 
   /** Records that the work has returned. The result is why it had to, or null if it did not. */
   String stopped(long now, Run run) {
-    expire(now, slot(run.slot));
+    Slot slot = slots.get(run.key);
+    expire(now, slot);
     String cause = run.cause;
     giveUp(now, run, LEAVING);
-    slot(run.slot).run = null;
-    running--;
+    slot.run = null;
+    runs.remove(run);
     return cause;
   }
 
   /** Leaves because work has failed while its grant was valid. Call it after {@link #stopped}. */
   void fail(long now, Run run, String reason) {
-    backoff = backoff.afterFailure(now, reason);
+    backOff(now, reason);
     failed = run;
-    lease.beatAt = 0;
     leave(now, false);
+  }
+
+  /** Has the nodes prefer other members, and takes no term for a while. */
+  void backOff(long now, String reason) {
+    backoff = backoff.afterFailure(now, reason);
+    if (lease != null) {
+      lease.beatAt = 0;
+    }
   }
 
   /** Stops all work and then closes the session. With drain, it first waits for the routers. */
@@ -401,7 +419,7 @@ final class Machine {
       return min((2 * SECOND) << min(attempts / round, 4), 30 * SECOND);
     } else if (lease == null) {
       return (500 * MS) << min(attempts / round, 3);
-    } else if (attempts == 0 || (lease.isLive(now) && isLock && running == 0)) {
+    } else if (attempts == 0 || (lease.isLive(now) && isLock && runs.isEmpty())) {
       return (lease.length - lease.margin) * 2 / 9; // Waiters are many, and have no work to save.
     } else if (lease.isLive(now)) {
       return (lease.length - lease.margin) / 3 / round;
@@ -420,16 +438,16 @@ final class Machine {
       // A term that would have to stop in a moment waits for the next renewal.
       if (offered && hasTime(now) && out.due(now, backoff.until())) {
         backoff = backoff.afterStart();
+        Run run = new Run(lease.id, entry.getKey(), slot.owned, lease.deadline, lease.margin);
+        runs.add(run);
+        slot.run = run;
         slot.suspended = null;
-        slot.run = new Run(lease.id, entry.getKey(), slot.owned, lease.deadline, lease.margin);
-        running++;
-        out.start.add(slot.run);
       }
-      if (slot.run != null && slot.run.cause != null) {
-        superviseStop(now, slot.run);
+      if (slot.run != null) {
+        supervise(now, slot.run);
       }
     }
-    out.left = leftAt != 0 && !drains && running == 0;
+    out.left = leftAt != 0 && !drains && runs.isEmpty();
     if (failed != null
         && (slot(failed.slot).owned != failed.term || out.due(now, failed.timeoutFrom + SECOND))) {
       failed = null;
@@ -441,7 +459,7 @@ final class Machine {
       sendHeartbeat(now);
       sendReleases(now);
       informRouters(now);
-    } else if (running == 0) { // Rule 9.
+    } else if (runs.isEmpty()) { // Rule 9.
       closeOrOpen(now);
     }
     Output due = out;
@@ -479,25 +497,33 @@ final class Machine {
     return !out.due(now, lease.deadline - lease.margin - lease.length / 12);
   }
 
-  /** Applies rule 13 to work that has to stop. */
-  private void superviseStop(long now, Run run) {
+  /** The part of a step that says when work has to stop, and applies rule 13 to it. */
+  void supervise(long now, Run run) {
+    expire(now, slots.get(run.key));
+    if (run.cause == null) {
+      return;
+    }
     long exitAt = max(run.exitAt(), run.graceEnd);
     long period = run.margin;
     // A lock whose session has survived an outage keeps others out for as long as it is renewed.
     if (isLock && run.cause.equals(EXPIRED) && !run.revoked && run.requested == null) {
       run.timeoutFrom = run.deadline;
-    } else if (run.timeoutFrom + releaseTimeout < exitAt) {
+    } else if (!exiting && run.timeoutFrom + releaseTimeout < exitAt) {
       exitAt = run.timeoutFrom + releaseTimeout;
       period = min(period, releaseTimeout / 2);
     }
     Urgency urgency = out.due(now, exitAt - period) ? Urgency.URGENT : Urgency.NONE;
-    urgency = out.due(now, exitAt - period / 3) ? Urgency.CRITICAL : urgency;
-    if (urgency != run.urgency) {
-      run.urgency = urgency;
-      out.urgencies.add(run);
-    }
-    if (out.due(now, exitAt)) {
-      out.overdue = run;
+    run.urgency = out.due(now, exitAt - period / 3) ? Urgency.CRITICAL : urgency;
+    // Once a pause has cost the deadline, work that has hardly run since its stop gets a moment.
+    boolean late = now >= run.deadline && run.ranSinceStop < min(run.margin / 3, MOMENT);
+    run.lateSince = late ? min(run.lateSince, now) : NEVER;
+    run.overdue = out.due(now, exitAt) && !(late && now < run.lateSince + releaseTimeout);
+  }
+
+  /** Records for how long the process has run since the last call, without its pauses. */
+  void ran(long time) {
+    for (int i = 0; i < runs.size(); i++) {
+      runs.get(i).ranSinceStop += runs.get(i).cause == null ? 0 : time;
     }
   }
 

@@ -17,6 +17,7 @@ public final class Member {
 
   /** Each instance needs an ID of its own. */
   public static Member of(String group, String id) {
+    Libraries.load();
     var open = Open.newBuilder().setReportsServing(true);
     open.setGroup(Names.check("group", group)).setMember(Names.check("member ID", id));
     return new Member(open, 0, true);

@@ -5,17 +5,8 @@ import coord.api.v1.WithdrawRequest;
 import java.util.ArrayList;
 import java.util.List;
 
-/** What the caller of {@link Machine#step} has to do. */
+/** What the caller of {@link Machine#step} has to do, apart from following {@link Machine#runs}. */
 final class Output {
-  /** End the process, because this work has not stopped (rule 13). */
-  Run overdue;
-
-  final List<Run> stop = new ArrayList<>();
-  final List<Run> start = new ArrayList<>();
-
-  /** Their urgency has changed. */
-  final List<Run> urgencies = new ArrayList<>();
-
   /** Its term was lost because no step was made for as long as {@link #stall}. */
   Run stalled;
 

@@ -19,6 +19,9 @@ final class Run {
   final int slot;
   final long term;
 
+  /** The slot, for a lookup that allocates nothing. */
+  final Integer key;
+
   /** That of the session which got the term. */
   final long margin;
 
@@ -29,6 +32,9 @@ final class Run {
   volatile long deadline;
 
   Urgency urgency = Urgency.NONE;
+
+  /** The process has to end, because the work has not stopped (rule 13). */
+  boolean overdue;
 
   /** The session has lost the slot, so renewals do not move the deadline. */
   boolean revoked;
@@ -42,6 +48,12 @@ final class Run {
   /** Set if the process did not run between the time to stop and the deadline. */
   long graceEnd;
 
+  /** For how long the process has run since the work had to stop. */
+  long ranSinceStop;
+
+  /** Since when the deadline has passed although the work has hardly run, or NEVER. */
+  long lateSince = Time.NEVER;
+
   boolean ready;
 
   /** The first heartbeat that reported it as ready, or 0. */
@@ -50,6 +62,7 @@ final class Run {
   Run(ByteString session, int slot, long term, long deadline, long margin) {
     this.session = session;
     this.slot = slot;
+    key = slot;
     this.term = term;
     this.deadline = deadline;
     this.margin = margin;

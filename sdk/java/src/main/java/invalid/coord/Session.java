@@ -3,7 +3,6 @@ package invalid.coord;
 import static invalid.coord.Time.MS;
 import static invalid.coord.Time.NEVER;
 import static invalid.coord.Time.SECOND;
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import coord.api.v1.HeartbeatRequest;
 import coord.api.v1.LockMode;
@@ -18,7 +17,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Semaphore;
 import java.util.function.LongConsumer;
 
 /**
@@ -26,6 +24,9 @@ import java.util.function.LongConsumer;
  *
  * <p>Its monitor guards all that changes. The holder never blocks, and reads the clock only after
  * locking, so that the machine and the grants see times in order.
+ *
+ * <p>When the heap is full, a step fails and is repeated later. Meanwhile {@link #supervise} keeps
+ * the deadlines. It allocates nothing, and neither does the return of work or a cancellation.
  */
 final class Session {
   /** How long a caller waits for the confirmation of Close. */
@@ -34,6 +35,13 @@ final class Session {
   private static final long CLOSE_RETRIES = 60 * SECOND; // How long Close is then repeated.
   private static final int MAX_RELEASING = 256; // Further sessions repeat it only for CLOSE_WAIT.
   private static final long POLL_INTERVAL = 50 * MS; // Timers count neither suspends nor pauses.
+
+  /**
+   * How long the shutdown hooks may take once work is exiting. Spring alone waits 30 s for a job.
+   */
+  private static final long EXIT_LIMIT = 45 * SECOND;
+
+  private static final String FAILED = "the SDK's thread has failed";
 
   final Client client;
   final Open open;
@@ -46,20 +54,30 @@ final class Session {
   /** It completes when no work runs or will start, with what the call has to throw, or null. */
   final CompletableFuture<Throwable> left = new CompletableFuture<>();
 
+  /** It completes with {@link #left}, or when work is exiting and so will never return. */
+  private final CompletableFuture<Void> workOver = new CompletableFuture<>();
+
   private final CompletableFuture<Void> released = new CompletableFuture<>();
   private final Work<?> work;
   private final boolean readyAtStart;
   private final ClassLoader classLoader = Thread.currentThread().getContextClassLoader();
-  private final Semaphore wake = new Semaphore(0);
+  private final Wakeup wake = new Wakeup();
   private final Machine machine;
   private final Streams streams;
+  private final Exit exit;
+
+  /** A worker is added before its work begins, and removed when its outcome has been handled. */
   private final Map<Run, Worker> workers = new HashMap<>();
+
   private CompletableFuture<Void> stallReport = CompletableFuture.completedFuture(null);
   private boolean joined;
   private boolean leaving;
+  private boolean leftOpening; // The search for an answer to Open has to be shortened.
+  private boolean stepFailed; // Its messages may be lost.
   private boolean aborted; // The session ends without Close.
   private boolean lostAnswer; // An earlier request of this lock may have been granted.
   private long reportAt; // When to log that Open is refused, or 0 while it is not.
+  private long supervisedAt;
   private volatile long leftAt;
   private long warnAt = NEVER;
   private long endAt = NEVER;
@@ -79,6 +97,7 @@ final class Session {
     machine = new Machine(this.open, margin, () -> Names.random(16));
     machine.backoff = client.backoffs.getOrDefault(key(), Backoff.NONE);
     streams = new Streams(this, machine);
+    exit = new Exit(this);
   }
 
   private List<String> key() {
@@ -90,72 +109,159 @@ final class Session {
     synchronized (this) {
       change.accept(client.clock.now());
     }
-    wake.release();
+    wake();
+  }
+
+  void wake() {
+    wake.signal();
   }
 
   /** Runs until the release is over. */
   void loop() {
-    try {
-      for (long next = 0; next != NEVER && !client.threads.pool.isShutdown(); ) {
-        try {
-          if (wake.tryAcquire(next - client.clock.now(), NANOSECONDS)) {
-            wake.drainPermits();
+    long retryAt = 0;
+    while (true) {
+      long now = client.clock.now();
+      long next = Math.min(retryAt, now + 10 * MS);
+      try {
+        supervise();
+        if (now >= retryAt) {
+          next = client.threads.isClosed() ? NEVER : step();
+          if (next == NEVER) {
+            end();
+            return;
           }
-          next = step();
-        } catch (InterruptedException e) {
-          next = 0;
-        } catch (RuntimeException | Error e) {
-          abort(e);
-          next = 0;
+          watchExit();
         }
+      } catch (RuntimeException | Error e) {
+        if (recover(e)) {
+          return;
+        }
+        // The collections before an OutOfMemoryError stop all threads, also work that has to
+        // return.
+        long failedAt = client.clock.now();
+        retryAt = failedAt + Math.max(Threads.RETRY_PAUSE, Math.min(2 * (failedAt - now), SECOND));
+        next = failedAt + MS;
       }
-      new Wait().briefly(stallReport, 500 * MS); // The program may exit next.
-    } finally {
-      end();
+      Thread.interrupted();
+      wake.await(next - client.clock.now());
     }
   }
 
   /**
-   * Stops the work after a failure of this thread, as for lack of memory or threads. After a second
-   * one, nothing could be relied on to end the work in time.
+   * Handles a failure of this thread, and reports whether the session has ended. A shortage passes.
+   * Anything else stops the work, because the next step may fail too.
    */
-  private synchronized void abort(Throwable error) {
-    if (aborted) {
-      throw Failures.wrap(error);
+  private synchronized boolean recover(Throwable error) {
+    stepFailed = true;
+    if (Threads.isShortage(error)) {
+      return false;
     }
     aborted = true;
     leave(client.clock.now(), false, error);
-    for (Worker worker : workers.values()) {
-      worker.signal.stop("the SDK's thread has failed");
+    for (int i = 0; i < machine.runs.size(); i++) {
+      if (workers.containsKey(machine.runs.get(i))) {
+        return false;
+      }
+    }
+    finish();
+    streams.close();
+    return true;
+  }
+
+  private void end() {
+    synchronized (this) {
+      streams.close();
+    }
+    new Wait().briefly(stallReport, 500 * MS); // The program may exit next.
+    finish();
+  }
+
+  private synchronized void finish() {
+    left.complete(result);
+    workOver.complete(null);
+    released.complete(null);
+    if (client.sessions.remove(this) && leftAt != 0) {
+      client.releasing.decrementAndGet();
     }
   }
 
-  private synchronized void end() {
-    if (!workers.isEmpty()) {
-      try {
-        Exit.killAndHalt(client);
-      } finally {
-        Runtime.getRuntime().halt(Exit.STATUS); // Even loading a class can fail.
+  /** Tells work to stop, and ends the process if it has not. */
+  private synchronized void supervise() {
+    long now = client.clock.now();
+    long gap = now - supervisedAt;
+    machine.ran(gap > 2 * POLL_INTERVAL ? 10 * MS : gap); // A longer gap was mostly a pause.
+    supervisedAt = now;
+    for (int i = machine.runs.size() - 1; i >= 0; i--) {
+      Run run = machine.runs.get(i);
+      Worker worker = workers.get(run);
+      machine.supervise(now, run);
+      if (worker == null) {
+        continue;
+      }
+      if (worker.returned) {
+        recordReturn(worker);
+      } else if (run.overdue || now >= client.shutdown.workExitsSince + EXIT_LIMIT) {
+        exit.halt(run, streams.answering(), stepFailed);
+      } else if (run.cause != null || aborted) {
+        worker.signal.stop(run.cause == null ? FAILED : run.cause);
       }
     }
-    client.sessions.remove(this);
-    left.complete(result);
-    released.complete(null);
-    if (leftAt != 0) {
-      client.releasing.decrementAndGet();
+  }
+
+  /**
+   * Ends the wait for work that has called System.exit. Its threads may run until the process has
+   * ended, so the lease is renewed and not released. The client's other work gets a moment to stop.
+   */
+  private void watchExit() {
+    if (!Shutdown.hasBegun()) {
+      return;
     }
-    streams.close();
+    long now = client.clock.now();
+    boolean exits = workers().stream().anyMatch(worker -> exits(now, worker));
+    Shutdown shutdown = client.shutdown;
+    if (exits && shutdown.workExitsSince == NEVER) {
+      shutdown.workExitsSince = now;
+    }
+    if (exits || now >= shutdown.workExitsSince + CLOSE_WAIT) {
+      workOver.complete(null);
+    }
+  }
+
+  /** Work that does not stop may be waiting for another thread's call of System.exit. */
+  private static boolean exits(long now, Worker worker) {
+    if (worker.signal.cause() != null) {
+      worker.delaysExitSince = Math.min(worker.delaysExitSince, now);
+    }
+    return !worker.returned
+        && (Shutdown.exits(worker.thread)
+            || (now >= worker.delaysExitSince + Shutdown.HOOK_LIMIT && Shutdown.hasCaller()));
   }
 
   /** Returns the time of the next step, or NEVER. */
   private synchronized long step() {
     long now = client.clock.now();
+    for (Worker worker : workers()) {
+      if (worker.recorded) {
+        conclude(now, worker);
+      }
+    }
+    if (stepFailed) {
+      machine.resend();
+      stepFailed = false;
+    }
+    streams.dropFailed(now);
+    if (leftOpening) {
+      streams.await(now);
+      leftOpening = false;
+    }
     if (!aborted) {
       streams.attemptIfDue(now);
     }
     machine.wallOffset = System.currentTimeMillis() * MS - now;
+    machine.exiting = client.shutdown.workExitsSince != NEVER;
     Output out = machine.step(now);
-    directWork(now, out);
+    supervise();
+    directWork(out);
     if (out.left && leftAt == 0) {
       beginRelease(now);
     }
@@ -172,38 +278,46 @@ final class Session {
   }
 
   private void beginRelease(long now) {
+    client.backoffs.put(key(), machine.backoff);
+    client.backoffs.values().removeIf(backoff -> backoff.isOver(now));
     leftAt = now;
     warnAt = now + SECOND;
     endAt = now + (client.releasing.incrementAndGet() > MAX_RELEASING ? CLOSE_WAIT : CLOSE_RETRIES);
-    client.backoffs.put(key(), machine.backoff);
-    client.backoffs.values().removeIf(backoff -> backoff.isOver(now));
     left.complete(result);
+    workOver.complete(null);
+  }
+
+  /** Waits until {@link #left} is complete, unless work is exiting. */
+  void awaitWork() {
+    Wait.join(workOver);
   }
 
   /** Waits for the nodes' confirmation, so that the caller's next use finds the lock free. */
   void awaitRelease(long limit) {
     try (Wait wait = new Wait(Urgency.URGENT, Urgency.URGENT)) {
       wait.briefly(released, leftAt + limit - client.clock.now());
+    } catch (OutOfMemoryError ignored) {
+      // The release goes on, and the caller's result matters more.
     }
   }
 
-  private void directWork(long now, Output out) {
-    if (out.overdue != null) {
-      Exit.halt(this, out.overdue, streams.answering());
-    }
-    for (Run run : out.stop) {
-      if (workers.containsKey(run)) {
-        workers.get(run).signal.stop(run.cause);
-        client.log.info("stopping the work" + about(run) + " cause=" + run.cause);
+  private void directWork(Output out) {
+    for (Run run : List.copyOf(machine.runs)) {
+      Worker worker = workers.get(run);
+      if (worker == null) {
+        start(run);
+        wake(); // It may be ready, or have to stop already.
+        continue;
       }
-    }
-    for (Run run : out.start) {
-      start(now, run);
-    }
-    for (Run run : out.urgencies) {
-      Wait.setUrgency(run, workers.get(run).thread, run.urgency);
-      if (run.urgency == Urgency.CRITICAL) {
-        Exit.prepare(client.threads);
+      if (run.cause != null && !worker.stopLogged) {
+        logStop(worker);
+      }
+      if (worker.urgency != run.urgency) {
+        Wait.setUrgency(run, worker.thread, run.urgency);
+        worker.urgency = run.urgency;
+        if (run.urgency == Urgency.CRITICAL) {
+          exit.lookForDescendants();
+        }
       }
     }
     out.warnings.forEach(this::warn);
@@ -212,28 +326,40 @@ final class Session {
     }
   }
 
-  private void start(long now, Run run) {
+  private void logStop(Worker worker) {
+    client.log.info("stopping the work" + about(worker.run) + " cause=" + worker.run.cause);
+    worker.stopLogged = true;
+  }
+
+  private void start(Run run) {
     Worker worker = new Worker(this, run);
-    workers.put(run, worker);
     if (isLock) {
       worker.thread = caller;
-      granted.complete(worker); // A lock is granted only once.
-      return;
-    }
-    client.log.info("starting the work" + about(run));
-    try {
+    } else {
       worker.thread = client.threads.create(() -> worker.perform(work));
       worker.thread.setName("coord-" + open.getGroup() + "-" + run.slot);
       worker.thread.setDaemon(false); // The threads that the work starts inherit that.
       worker.thread.setContextClassLoader(classLoader);
+      client.log.info("starting the work" + about(run));
+    }
+    try {
+      workers.put(run, worker);
+    } catch (OutOfMemoryError e) {
+      workers.remove(run); // A map grows after it has taken the entry.
+      throw e;
+    }
+    if (isLock) {
+      granted.complete(worker); // A lock is granted only once.
+      return;
+    }
+    try {
       worker.thread.start();
     } catch (OutOfMemoryError e) {
-      stopped(now, worker, e);
-      wake.release();
+      worker.lacksThread = true;
+      worker.skip(e);
     }
     if (readyAtStart) {
       machine.ready(run);
-      wake.release();
     }
   }
 
@@ -241,57 +367,58 @@ final class Session {
     update(now -> machine.ready(run));
   }
 
-  /** The failure is what the work has thrown, or null. */
-  void stopped(Worker worker, Throwable failure) {
-    boolean cancelled = Worker.isCancellation(failure); // That calls the application's code.
-    synchronized (this) {
-      boolean told = stopped(client.clock.now(), worker, failure);
-      if (told && failure != null && !cancelled) {
-        if (leaving) {
-          result = result == null ? failure : result;
-        } else {
-          client.log.warn("the work failed while it stopped" + about(worker.run), failure);
-        }
-      }
+  /** From now on, the work cannot end the process. The next step handles its outcome. */
+  synchronized void recordReturn(Worker worker) {
+    if (!worker.recorded) {
+      String lost = machine.stopped(client.clock.now(), worker.run);
+      worker.lost = lost == null ? worker.signal.cause() : lost;
+      worker.recorded = true;
+      worker.signal.end();
+      wake();
     }
-    wake.release();
   }
 
-  /** Reports whether it was a member's work, and had to stop. */
-  private boolean stopped(long now, Worker worker, Throwable failure) {
-    String lost = machine.stopped(now, worker.run);
-    lost = lost == null ? worker.signal.cause() : lost;
-    workers.remove(worker.run);
+  private void conclude(long now, Worker worker) {
+    Throwable failure = worker.failure;
+    String lost = worker.lost;
     Wait.setUrgency(worker.run, null, Urgency.NONE);
-    worker.signal.end();
-    if (isLock && lost != null && !(failure instanceof Error)) {
+    if (lost != null && lost.equals(worker.run.cause) && !worker.stopLogged) {
+      logStop(worker);
+    }
+    if (worker.lacksThread) {
+      client.log.error(
+          "giving up the term, because the work has no thread" + about(worker.run), failure);
+      machine.backOff(now, "the process cannot start a thread for the work");
+    } else if (isLock && lost != null && !(failure instanceof Error)) {
       leave(now, false, new CoordException.Lost("the job was stopped: " + lost, failure));
     } else if (isLock || lost == null) {
       if (!isLock && failure != null && !leaving) {
         machine.fail(now, worker.run, "the work returned an error"); // Its text may have secrets.
       }
       leave(now, false, failure);
+    } else if (failure != null && !worker.cancelled) {
+      if (leaving) {
+        result = result == null ? failure : result;
+      } else {
+        client.log.warn("the work failed while it stopped" + about(worker.run), failure);
+      }
     }
-    return !isLock && lost != null;
+    workers.remove(worker.run);
   }
 
   private void leave(long now, boolean drain, Throwable error) {
     leaving = true;
     result = result == null ? error : result;
     machine.leave(now, drain);
-    if (machine.isOpening()) {
-      streams.await(now);
-    }
+    leftOpening = machine.isOpening();
   }
 
   /** The caller waits no longer. A lock that is granted already stays so. */
-  void cancel(Throwable error) {
-    update(
-        now -> {
-          if (!leaving && !granted.isDone()) {
-            leave(now, !isLock, error);
-          }
-        });
+  synchronized void cancel(Throwable error) {
+    if (!leaving && !granted.isDone()) {
+      leave(client.clock.now(), !isLock, error);
+      wake();
+    }
   }
 
   /** Tells a lock that is held from nodes that do not answer. */
@@ -306,7 +433,7 @@ final class Session {
     return joined;
   }
 
-  synchronized List<Worker> workers() {
+  private synchronized List<Worker> workers() {
     return List.copyOf(workers.values());
   }
 

@@ -6,6 +6,7 @@ import java.time.Duration;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.LockSupport;
 
 /**
  * Tells one call of a {@link Work} to stop, and interrupts its thread at most once. The thread may
@@ -13,13 +14,18 @@ import java.util.concurrent.atomic.AtomicReference;
  *
  * <p>A job under a lock may run inside other work. It then stops with that work, whose own
  * interruption comes when the job has returned.
+ *
+ * <p>Stopping the work, and its own thread's wait and return, allocate nothing.
  */
 final class StopSignal {
+  private static final String RETURNED = "the work has returned";
   private static final ThreadLocal<StopSignal> INNERMOST = new ThreadLocal<>();
 
   private final Executor executor;
   private final AtomicReference<String> cause = new AtomicReference<>();
   private final CountDownLatch stopped = new CountDownLatch(1);
+  private final Runnable interrupt = this::interrupt;
+  private volatile boolean scheduled; // The executor has the interruption, or none is needed.
   private volatile StopSignal inner;
   private volatile Thread thread;
 
@@ -44,25 +50,29 @@ final class StopSignal {
   /** The work begins in this thread. */
   void attach() {
     outer = INNERMOST.get();
+    Object shared = outer == null ? new Object() : outer.lock;
     INNERMOST.set(this);
     thread = Thread.currentThread();
-    lock = outer == null ? new Object() : outer.lock;
+    lock = shared;
     if (outer != null) {
       outer.inner = this;
     }
   }
 
-  /** It never blocks. Only the first call counts. */
+  /** It never blocks. Only the first cause counts. If the executor throws, call it again. */
   void stop(String why) {
-    if (cause.compareAndSet(null, why)) {
+    if (!scheduled) {
+      cause.compareAndSet(null, why);
       stopInner();
-      executor.execute(this::interrupt);
+      executor.execute(interrupt);
+      scheduled = true;
     }
   }
 
   /** Tells other threads that hold the grant, after the work has returned. */
   void end() {
-    cause.compareAndSet(null, "the work has returned");
+    scheduled = true;
+    cause.compareAndSet(null, RETURNED);
     stopped.countDown();
   }
 
@@ -72,6 +82,7 @@ final class StopSignal {
     for (StopSignal one = this; one != null; one = one.inner) {
       one.cause.compareAndSet(null, cause());
       one.stopped.countDown();
+      LockSupport.unpark(one.thread);
       last = one;
     }
     return last;
@@ -92,32 +103,36 @@ final class StopSignal {
   }
 
   boolean await(Duration timeout) throws InterruptedException {
-    boolean isOwn = Thread.currentThread() == thread;
-    boolean interrupted = false;
-    try {
-      if (!stopped.await(Time.of(timeout), NANOSECONDS)) {
+    long time = Time.of(timeout);
+    if (Thread.currentThread() != thread) {
+      return stopped.await(time, NANOSECONDS);
+    }
+    for (long began = System.nanoTime(); ; ) {
+      boolean interrupted = Thread.currentThread().isInterrupted(); // A cause comes before its own.
+      if (cause() != null) {
+        takeInterruption();
+        return true;
+      }
+      if (interrupted) {
+        Thread.interrupted();
+        throw new InterruptedException();
+      }
+      long left = time - (System.nanoTime() - began);
+      if (left <= 0) {
         return false;
       }
-    } catch (InterruptedException e) {
-      if (!isOwn || cause() == null) {
-        throw e;
-      }
-      interrupted = true;
+      LockSupport.parkNanos(this, left);
     }
-    if (isOwn) {
-      takeInterruption(interrupted);
-    }
-    return true;
   }
 
-  private void takeInterruption(boolean caught) {
+  private void takeInterruption() {
     Object shared = lock;
     synchronized (shared) {
       StopSignal last = this;
       while (last.inner != null) { // The job of a lock may wait on the grant of the work around it.
         last = last.inner;
       }
-      last.foreign |= (Thread.interrupted() || caught) && !last.pending;
+      last.foreign |= Thread.interrupted() && !last.pending;
       last.told = true;
       last.pending = false;
     }
@@ -127,7 +142,7 @@ final class StopSignal {
   void detach() {
     Object shared = lock;
     synchronized (shared) {
-      takeInterruption(false);
+      takeInterruption();
       thread = null;
       if (foreign) {
         Thread.currentThread().interrupt();

@@ -20,6 +20,7 @@ final class Streams {
     private final Wait wait = new Wait();
     private final Call<SessionRequest, SessionResponse> call =
         new Call<>(client, Call.SESSION, wait);
+    private volatile Throwable failure; // Why its thread has ended, or null.
 
     private Link(String endpoint) {
       this.endpoint = endpoint;
@@ -38,7 +39,8 @@ final class Streams {
           update(now -> session.receive(now, this, response));
         }
       } catch (RuntimeException | Error e) {
-        update(now -> failed(now, this, Failures.wrap(e)));
+        failure = e;
+        session.wake();
       }
     }
 
@@ -103,8 +105,20 @@ final class Streams {
     attemptAt = Math.min(attemptAt, now + patience);
   }
 
+  /** Drops the streams that have failed. */
+  void dropFailed(long now) {
+    for (Link link : List.copyOf(links)) {
+      if (link.failure != null) {
+        failed(now, link, Failures.wrap(link.failure));
+      }
+    }
+  }
+
   /** Opens a further stream, also to present renewed credentials before the old expire. */
   void attemptIfDue(long now) {
+    if (links.isEmpty() && attemptAt == NEVER) { // An allocation has failed in between.
+      attemptAt = now;
+    }
     Credentials.Contents current = client.credentials.current();
     if (now < attemptAt && (current.equals(credentials) || attemptAt != NEVER)) {
       return;

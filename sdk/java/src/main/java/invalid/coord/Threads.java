@@ -8,31 +8,42 @@ import invalid.coord.Run.Urgency;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.locks.LockSupport;
 
-/**
- * All threads of one client, including those of gRPC. No task waits for another, and none uses an
- * executor that the application could fill.
- */
+/** All threads of one client, including those of gRPC. It uses no executor of the application. */
 final class Threads {
+  /** The pause after a lack of memory. Each allocation that fails stops the JVM for a while. */
+  static final long RETRY_PAUSE = 200 * MS;
+
   /** It is interrupted when the client closes. */
   interface Task {
     void run() throws InterruptedException;
   }
 
   private final Set<Thread> all = ConcurrentHashMap.newKeySet();
-  final ThreadPoolExecutor pool =
-      new ThreadPoolExecutor(
-          0, Integer.MAX_VALUE, 10 * SECOND, NANOSECONDS, new SynchronousQueue<>(), this::create);
+  private final Set<Thread> own = ConcurrentHashMap.newKeySet(); // They run no work.
+  private volatile boolean closed;
+
+  /** Its spare threads suffice for a stream on a new connection. */
+  final Pool pool = new Pool(this::start, 4);
+
+  /** Only for interrupting work and for ending the process. */
+  final Pool stopping = new Pool(this::start, 2);
+
   final ScheduledThreadPoolExecutor timer = new ScheduledThreadPoolExecutor(1, this::create);
 
   Threads() {
-    pool.setRejectedExecutionHandler(new ThreadPoolExecutor.DiscardPolicy());
     timer.setRejectedExecutionHandler(new ThreadPoolExecutor.DiscardPolicy());
     timer.setRemoveOnCancelPolicy(true);
+  }
+
+  /** Starts the threads that have to exist before they are needed, as far as it can. */
+  void keepSpares() {
+    stopping.fill();
+    pool.fill();
+    timer.prestartCoreThread();
   }
 
   /** Returns a daemon thread that has not started. */
@@ -44,16 +55,72 @@ final class Threads {
     return thread;
   }
 
-  /** Runs a task at once, or drops it if the client has closed. */
+  /** Runs a task in a new thread, or throws OutOfMemoryError. */
+  void start(Runnable task) {
+    Thread thread = create(task);
+    try {
+      own.removeIf(other -> other.getState() == Thread.State.TERMINATED);
+      own.add(thread);
+      thread.start();
+    } catch (OutOfMemoryError e) {
+      own.remove(thread);
+      all.remove(thread);
+      throw e;
+    }
+  }
+
+  /** Runs a task in a new thread until the client closes, and again whenever it has ended. */
+  void repeat(Task task) {
+    start(
+        () -> {
+          while (!closed) {
+            try {
+              task.run();
+            } catch (InterruptedException e) {
+              // The client may have closed.
+            } catch (RuntimeException | Error e) {
+              report(e);
+              LockSupport.parkNanos(RETRY_PAUSE);
+            }
+          }
+        });
+  }
+
+  /** Runs a task in the pool, or drops it if the client has closed. */
   void execute(Task task) {
+    if (closed) {
+      return;
+    }
     pool.execute(
         () -> {
           try {
             task.run();
-          } catch (InterruptedException | RejectedExecutionException e) {
+          } catch (InterruptedException e) {
             Thread.currentThread().interrupt(); // The client has closed.
           }
         });
+  }
+
+  /** Whether memory or threads were lacking. The JDK wraps that when it links a lambda. */
+  static boolean isShortage(Throwable error) {
+    return error instanceof OutOfMemoryError
+        || (error instanceof Error && error.getCause() instanceof OutOfMemoryError);
+  }
+
+  /** Reports the failure of a task whose thread goes on, unless it was only a shortage. */
+  static void report(Throwable error) {
+    try {
+      if (!isShortage(error)) {
+        Thread thread = Thread.currentThread();
+        thread.getUncaughtExceptionHandler().uncaughtException(thread, error);
+      }
+    } catch (RuntimeException | Error ignored) {
+      // There is nowhere to report that.
+    }
+  }
+
+  boolean isClosed() {
+    return closed;
   }
 
   /** Like {@link #execute}. The result completes when the task has ended in any way. */
@@ -72,14 +139,20 @@ final class Threads {
 
   /** Only a hung disk, logger or name resolver keeps a thread from ending within the limit. */
   void close() {
-    pool.shutdownNow();
+    closed = true;
+    pool.close();
+    stopping.close();
+    own.forEach(Thread::interrupt);
     timer.shutdownNow();
     var limit = new Time.Limit(2 * SECOND);
     try (Wait wait = new Wait(Urgency.URGENT, Urgency.URGENT)) {
-      for (Thread thread : all) {
-        while (thread.isAlive() && !limit.isOver() && !wait.isCancelled()) {
-          NANOSECONDS.timedJoin(thread, 10 * MS);
+      while (!limit.isOver() && !wait.isCancelled()) {
+        // A connection that ends may still start one.
+        var alive = all.stream().filter(Thread::isAlive).findAny();
+        if (alive.isEmpty()) {
+          break;
         }
+        NANOSECONDS.timedJoin(alive.get(), 10 * MS);
       }
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
@@ -92,7 +165,7 @@ final class Threads {
     while (thread.isAlive()) {
       try {
         thread.join();
-      } catch (InterruptedException e) {
+      } catch (InterruptedException | OutOfMemoryError e) { // The latter in place of the former.
         interrupted = true;
       }
     }

@@ -1,7 +1,6 @@
 package invalid.coord;
 
 import static invalid.coord.Time.MS;
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import invalid.coord.Run.Urgency;
 import java.util.HashMap;
@@ -9,7 +8,7 @@ import java.util.HashSet;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.Semaphore;
+import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 
 /**
@@ -33,7 +32,7 @@ final class Wait implements AutoCloseable {
   private final Urgency own;
   private final Urgency any;
   private volatile Client client; // Its close cancels the wait. It may be null.
-  private final Semaphore wake = new Semaphore(0);
+  private final Wakeup wake = new Wakeup();
   private final CompletableFuture<CoordException> cancelled = new CompletableFuture<>();
 
   /** A wait that no work cancels, and that need not be closed. */
@@ -121,15 +120,13 @@ final class Wait implements AutoCloseable {
   }
 
   void wake() {
-    wake.release();
+    wake.signal();
   }
 
   /** Returns after {@link #wake}, or after the time. */
   void pause(long time) throws InterruptedException {
     check();
-    if (wake.tryAcquire(time, NANOSECONDS)) {
-      wake.drainPermits();
-    }
+    wake.await(time);
     check();
   }
 
@@ -163,6 +160,17 @@ final class Wait implements AutoCloseable {
     }
     if (interrupted) {
       Thread.currentThread().interrupt();
+    }
+  }
+
+  /** Waits whatever happens, also with a full heap. An interruption stays pending. */
+  static void join(CompletableFuture<?> event) {
+    while (!event.isDone()) {
+      try {
+        event.join();
+      } catch (OutOfMemoryError e) {
+        LockSupport.parkNanos(Threads.RETRY_PAUSE);
+      }
     }
   }
 

@@ -10,11 +10,32 @@ import java.util.function.Predicate;
 final class Worker implements Grant {
   private static final ThreadLocal<Worker> INNERMOST = new ThreadLocal<>();
 
+  private static final Duration FOREVER = Duration.ofSeconds(Long.MAX_VALUE);
+
   final Run run;
   final StopSignal signal;
 
   /** It is set before the work begins. */
   volatile Thread thread;
+
+  /** The work has returned, or will never begin. */
+  volatile boolean returned;
+
+  /** What it has thrown, or null. This and the next are set before {@link #returned}. */
+  Throwable failure;
+
+  /** The failure is only how the work has reacted to its stop. */
+  boolean cancelled;
+
+  // The session's monitor guards these.
+  boolean recorded; // The machine knows that it has returned.
+  String lost; // Once recorded, why it had to stop, or null.
+  boolean lacksThread;
+  boolean stopLogged;
+  Run.Urgency urgency = Run.Urgency.NONE; // What the waits were last told.
+
+  /** When it was first seen to stop during the JVM's exit. Only the session's thread uses it. */
+  long delaysExitSince = Time.NEVER;
 
   private final Session session;
   private Worker outer;
@@ -22,7 +43,7 @@ final class Worker implements Grant {
   Worker(Session session, Run run) {
     this.session = session;
     this.run = run;
-    signal = new StopSignal(session.client.threads.pool);
+    signal = new StopSignal(session.client.threads.stopping);
   }
 
   /** Whether the calling thread is inside the work of such a session. */
@@ -37,21 +58,32 @@ final class Worker implements Grant {
 
   /** Calls the work if the grant is still valid, and then tells the session. */
   void perform(Work<?> work) {
-    Throwable failure = null;
-    outer = INNERMOST.get();
-    signal.attach();
     try {
-      INNERMOST.set(this);
-      if (isValid()) {
-        work.run(this);
+      outer = INNERMOST.get();
+      signal.attach();
+      try {
+        INNERMOST.set(this);
+        if (isValid()) {
+          work.run(this);
+        }
+      } finally {
+        INNERMOST.set(outer);
+        signal.detach();
       }
     } catch (Throwable e) {
       failure = e;
+      cancelled = !(e instanceof OutOfMemoryError) && isCancellation(e);
     } finally {
-      INNERMOST.set(outer);
-      signal.detach();
-      session.stopped(this, failure);
+      returned = true; // If the next call fails, the session's thread finds this.
+      session.recordReturn(this);
     }
+  }
+
+  /** The work will never begin. The reason may be null. */
+  void skip(Throwable reason) {
+    failure = reason;
+    returned = true;
+    session.recordReturn(this);
   }
 
   /** Whether this is only how work has reacted to its stop. */
@@ -95,7 +127,7 @@ final class Worker implements Grant {
   @Override
   public boolean awaitStop(Duration timeout) throws InterruptedException {
     // After a freeze, the session's thread may not have given the signal yet, but is about to.
-    return signal.await(isValid() ? timeout : Duration.ofSeconds(Long.MAX_VALUE));
+    return signal.await(isValid() ? timeout : FOREVER);
   }
 
   @Override

@@ -19,9 +19,11 @@ import coord.api.v1.SlotTerm;
 import coord.api.v1.WithdrawRequest;
 import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
+import java.util.Set;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -40,6 +42,8 @@ class MachineTest {
 
   private Machine machine = machine(0, LockMode.LOCK_MODE_UNSPECIFIED);
   private Run run;
+  private final Set<Run> started = new HashSet<>();
+  private final Set<Run> stopped = new HashSet<>();
 
   private static Machine machine(long margin, LockMode mode) {
     var requests = new AtomicInteger();
@@ -73,7 +77,13 @@ class MachineTest {
             1000 request a 6 >; 1000 request b 7 >; 1000 closed b x >; 1000 opened a >; \
             1000 ack b 2 >; 1000 ack a 3 >; 1920 tick > stop, beat 3
           work has one margin after a freeze | 9000 tick > stall, stop, beat 2; \
-            9749 closed a expired >; 9750 tick > exit
+            9749 closed a expired >; 9749 ran 749 >; 9750 tick > exit
+          a pause within the margin leaves the work a moment | 1920 tick > stop, beat 2; \
+            1930 ran 10 >; 2700 tick >; 2780 ran 239 >; 2785 ran 1 > exit
+          but further pauses not more than the release timeout | 1920 tick > stop, beat 2; \
+            2700 tick >; 12699 tick > beat 3; 12700 tick > exit
+          and none if the work has had its time | 1920 tick > stop, beat 2; 2170 ran 250 >; \
+            2700 tick > exit
           a release follows the work and is repeated | 500 request a 7 > stop; 1000 tick > beat 2; \
             1000 stopped > released 7; 2000 tick > beat 3, released 7; 3000 roles a 6 0 > beat 4
           the release timeout ends stuck work | 500 request a 7 > stop; 2000 tick > beat 2; \
@@ -225,7 +235,7 @@ class MachineTest {
         apply(now, events.get(random.nextInt(events.size())));
       }
       Output out = machine.step(now);
-      for (Run next : out.start) {
+      for (Run next : newRuns()) {
         assertNull(run);
         boolean resumes = next.term == last.term && !lost && next.session.equals(last.session);
         assertTrue(next.term > last.term || resumes, next.term + " starts after " + last.term);
@@ -245,7 +255,7 @@ class MachineTest {
         long left = deadlines.get(run.session.toStringUtf8()) - now;
         assertTrue(left > (run.cause == null ? 750 * MS : 0), "work runs with " + left + " left");
       }
-      if (out.overdue != null) {
+      if (run != null && run.overdue) {
         break;
       }
       now = Math.min(out.wake, now + random.nextInt(600) * MS);
@@ -261,7 +271,6 @@ class MachineTest {
       apply(now, sides[0].strip());
       Output out = machine.step(now);
       assertEquals(sides[1].strip(), describe(out), step);
-      run = out.start.isEmpty() ? run : out.start.get(0);
     }
   }
 
@@ -272,6 +281,7 @@ class MachineTest {
       case "stopped" -> machine.stopped(now, run);
       case "ready" -> machine.ready(run);
       case "leave" -> machine.leave(now, true);
+      case "ran" -> machine.ran(Long.parseLong(words[1]) * MS);
       case "resend" -> machine.resend();
       case "fail" -> {
         machine.stopped(now, run);
@@ -328,12 +338,19 @@ class MachineTest {
     return response.build();
   }
 
-  private static String describe(Output out) {
+  private List<Run> newRuns() {
+    return machine.runs.stream().filter(started::add).toList();
+  }
+
+  private String describe(Output out) {
     List<String> parts = new ArrayList<>();
-    parts.add(out.overdue != null ? "exit" : "");
+    parts.add(machine.runs.stream().anyMatch(one -> one.overdue) ? "exit" : "");
     parts.add(out.stalled != null ? "stall" : "");
-    parts.add(out.stop.isEmpty() ? "" : "stop");
-    out.start.forEach(started -> parts.add("start " + started.term));
+    parts.add(run != null && run.cause != null && stopped.add(run) ? "stop" : "");
+    for (Run next : newRuns()) {
+      run = next;
+      parts.add("start " + next.term);
+    }
     for (SessionRequest sent : out.send) {
       parts.add(sent.hasOpen() ? "open " + sent.getOpen().getRequestId() : "");
       parts.add(sent.getOpen().getWithdrawn() ? "withdrawn" : "");
