@@ -12,7 +12,7 @@ import pytest
 from coord.daemon.local import _reserve_ports
 from tests.support import go
 from tests.support.directories import BIN, coordctl, edit, tolerate_delays
-from tests.support.java import build_example, build_jars
+from tests.support.java.build import build_example, build_jars
 from tests.support.requirements import ROOT, require, unavailable
 from tests.support.ssh_hosts import Hosts, separate
 from tools.polling import wait_for

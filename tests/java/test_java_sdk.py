@@ -4,8 +4,6 @@ import asyncio
 import re
 import signal
 import sys
-from asyncio.subprocess import PIPE, STDOUT
-from contextlib import AsyncExitStack
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -20,8 +18,18 @@ from coord.errors import LockTimeout
 from tests.support.cluster.failsafe import admin
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 from tests.support.cluster.routes import open_route
-from tests.support.java import build_example, build_jars, installed, java, maven
-from tests.support.requirements import ROOT
+from tests.support.java.build import build_example
+from tests.support.java.processes import (
+    GROUP,
+    LONG_LEASE,
+    TERMINATED,
+    extended,
+    one_node,
+    standby,
+    switch_over,
+    until_printed,
+    until_recorded,
+)
 from tests.support.router import RouterProcess, calling, join, until_answers, until_more
 from tools.conformance.java import SDK
 from tools.conformance.nodes import administer
@@ -29,36 +37,6 @@ from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("javac", "maven")]
-
-GROUP = '[[group]]\nname = "payments"\n'
-LONG_LEASE = '[timing]\nlease_default = "50s"\n'
-TERMINATED = 128 + signal.SIGTERM
-
-
-@pytest.fixture(scope="module")
-def jars(tmp_path_factory):
-    return build_jars(tmp_path_factory.mktemp("jars"))
-
-
-@pytest.fixture
-async def stack():
-    async with AsyncExitStack() as stack:
-        yield stack
-
-
-@pytest.fixture
-def start(stack):
-    async def start(cluster, *arguments, **variables):
-        variables.setdefault("COORD_ENDPOINTS", ",".join(cluster.endpoints))
-        variables["PATH"] = "/usr/bin:/bin"
-        process = await asyncio.create_subprocess_exec(
-            *java(*arguments), env=variables, stdin=PIPE, stdout=PIPE, stderr=STDOUT
-        )
-        stack.push_async_callback(process.wait)
-        stack.callback(lambda: process.returncode is None and process.kill())
-        return process
-
-    return start
 
 
 @pytest.fixture
@@ -68,50 +46,6 @@ def events(start, jars):
         return start(cluster, *options, *program, group, kind, event, *arguments, **variables)
 
     return events
-
-
-async def until_printed(process, text):
-    """Returns the term in that line, or 0."""
-    async with asyncio.timeout(90):
-        async for line in process.stdout:
-            print(process.pid, line.decode(), end="")
-            if re.search(text, line.decode()):
-                return int((re.findall(rb"term[ =](\d+)", line) or [0])[0])
-    raise AssertionError(f"it exited without printing {text!r}")
-
-
-async def until_recorded(cluster, causes, evidence=""):
-    async def is_recorded():
-        request = admin_pb2.ListTransitionsRequest(group="payments")
-        history = (await admin(cluster, "ListTransitions", request)).transitions
-        print([(one.cause, one.evidence) for one in history])
-        return any(one.cause in causes.split() and evidence in one.evidence for one in history)
-
-    await eventually(is_recorded)
-
-
-async def one_node(stack, tmp_path, settings):
-    return await stack.enter_async_context(LocalCluster(tmp_path, nodes=1, settings=settings))
-
-
-async def standby(stack, cluster):
-    member = coord.Member(endpoints=cluster.endpoints, group="payments", member="python")
-    await stack.enter_async_context(member)
-    await eventually(member.lease_left_ms)
-    return member
-
-
-def switch_over(cluster, to="python"):
-    return admin(cluster, "Switchover", admin_pb2.SwitchoverRequest(group="payments", to=to))
-
-
-def extended(*values):
-    return pytest.param(*values, marks=pytest.mark.extended)
-
-
-def test_the_readme_shows_the_example():
-    source = (SDK / "example/src/main/java/Billing.java").read_text()
-    assert source in (SDK / "README.md").read_text()
 
 
 async def test_the_installed_example_fails_over_with_tls(tmp_path, stack, start, events, jars):
@@ -381,75 +315,3 @@ async def test_a_failed_handshake_is_explained(
     stack.push_async_callback(server.stop, None)
     nodes = SimpleNamespace(endpoints=[f"127.0.0.1:{port}"])
     await until_printed(await events(nodes, "lock", COORD_CA=str(ca) * has_ca), message)
-
-
-SPRING_POM = """\
-<project xmlns="http://maven.apache.org/POM/4.0.0">
-  <modelVersion>4.0.0</modelVersion>
-  <parent>
-    <groupId>org.springframework.boot</groupId>
-    <artifactId>spring-boot-starter-parent</artifactId>
-    <version>{boot}</version>
-  </parent>
-  <artifactId>shop</artifactId>
-  <properties>
-    <grpc-java.version>{grpc}</grpc-java.version>
-  </properties>
-  <dependencies>
-    <dependency>
-      <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-starter-web</artifactId>
-    </dependency>
-    <dependency>
-      <groupId>invalid.coord</groupId>
-      <artifactId>coord</artifactId>
-      <version>{version}</version>
-    </dependency>
-  </dependencies>
-  <build>
-    <finalName>shop</finalName>
-    <plugins>
-      <plugin>
-        <groupId>org.springframework.boot</groupId>
-        <artifactId>spring-boot-maven-plugin</artifactId>
-      </plugin>
-    </plugins>
-  </build>
-</project>
-"""
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("boot", ["3.5.16", "4.2.0"])
-async def test_the_spring_boot_application_of_the_guide(tmp_path, stack, start, jars, boot):
-    guide = (ROOT / "docs/how-to/java.md").read_text()
-    source = tmp_path / "shop/src/main/java/shop/Shop.java"
-    source.parent.mkdir(parents=True)
-    source.write_text(re.search(r"(?s)```java\n(package shop;.*?)```", guide)[1])
-    own_grpc = re.search("<grpc.version>(.*?)<", (SDK / "pom.xml").read_text())[1]
-    with installed(jars) as version:
-        pom = SPRING_POM.format(boot=boot, version=version, grpc=own_grpc)
-        (tmp_path / "shop/pom.xml").write_text(pom)
-        maven("package", cwd=tmp_path / "shop")
-    # With this hold, only a member that has left hands over.
-    cluster = await one_node(stack, tmp_path, LONG_LEASE + GROUP + 'hold = "5m"\n')
-
-    def instance(name):
-        options = ("--server.address=127.0.0.1", "--server.port=0", "--report.cron=* * * * * *")
-        jar = tmp_path / "shop/target/shop.jar"
-        return start(cluster, "-jar", jar, *options, COORD_GROUP="payments", COORD_MEMBER=name)
-
-    first = await instance("a")
-    await until_printed(first, "sending the report")
-    term = await until_printed(first, "billing under")
-    second = await instance("b")
-    await until_printed(second, "joined the group")
-    first.terminate()
-    assert await until_printed(second, "billing under") > term
-    second.terminate()
-    assert b"sending the report" not in await second.stdout.read()
-    log = (await first.stdout.read()).decode()
-    print(log)
-    assert await first.wait() == TERMINATED
-    assert log.index("billing has stopped") < log.index("Commencing graceful shutdown")
-    assert not re.search("ERROR|Exception|memory leak|sending the report", log)

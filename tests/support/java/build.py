@@ -42,9 +42,9 @@ def installed(jars):
         shutil.rmtree(repository / "invalid/coord/coord" / version, ignore_errors=True)
 
 
-def build_example(jars, folder):
+def build_example(jars, folder, source=SDK / "example"):
     """Builds a copy of the example in `folder`, and returns its jar."""
-    shutil.copytree(SDK / "example", folder, ignore=shutil.ignore_patterns("target"))
+    shutil.copytree(source, folder, ignore=shutil.ignore_patterns("target"))
     with installed(jars) as version:
         maven("package", f"-Dcoord.version={version}", cwd=folder)
     return folder / "target/billing.jar"

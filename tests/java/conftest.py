@@ -1,0 +1,1 @@
+from tests.support.java.processes import jars, stack, start  # noqa: F401
