@@ -276,6 +276,21 @@ def test_a_leader_keeps_stepping_while_an_expiry_is_not_applied(node):
     assert 0 <= node.due_in_ms <= node.replica.leases.tick_ms()
 
 
+def test_a_leader_keeps_stepping_until_its_proposal_of_an_expiry_is_applied(node):
+    node.lead().step()
+    node.replica.leader.context.check_expiries = lambda state, due: {handle for handle, _ in due}
+    for _ in range(22):
+        node.step(100)
+    assert any(isinstance(one, c.Transfer) for one in node.engine.proposed())
+    assert node.due_in_ms <= node.replica.leases.tick_ms()
+
+
+def test_a_leader_keeps_stepping_in_the_quiet_period_after_a_restore(node):
+    node.lead().step()
+    node.replica.state.quiet_ms = 5000
+    assert node.due_in_ms <= node.replica.leases.tick_ms()
+
+
 def test_a_new_role_needs_a_step_at_once(node):
     node.engine.follow("n3")
     assert node.due_in_ms == 0

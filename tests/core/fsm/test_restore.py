@@ -199,6 +199,19 @@ def test_max_lag_waits_for_the_progress_of_every_member(cluster: Harness) -> Non
     assert new.primary() == "b"
 
 
+@pytest.mark.parametrize(("nofailover", "progress"), [(True, 5), (False, -1)])
+def test_max_lag_waits_for_no_progress_that_will_never_be_reported(cluster, nofailover, progress):
+    cluster.create(max_lag=10)
+    cluster.join("a")
+    cluster.join("b")
+    cluster.run_planner()
+    new = after_quiet_period(cluster.state, "a")
+    new.join("b", nofailover=nofailover)
+    new.report("a", progress=progress)
+    new.run_planner()
+    assert new.primary() == "a"
+
+
 def test_hold_counts_from_the_end_of_the_old_leases(cluster: Harness) -> None:
     cluster.create(hold_ms=2000)
     cluster.join("a")

@@ -1,10 +1,13 @@
 """The planner's decisions over time: when slots change owner, and when they must not."""
 
+from dataclasses import replace
+
 import pytest
 
 from coord.core.commands import AskRelease, Ending, RemoveMember, SetDrain, SetPause, Transfer
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
 from coord.core.planning import requests
+from coord.core.planning.assignment import choose
 from coord.core.planning.explain import explain
 from coord.core.planning.planner import GROUPS_PER_PASS
 from coord.core.state import Cause, Failback, FailoverMode, ZonePreference
@@ -276,6 +279,32 @@ def test_a_removed_primary_hands_over_first(pair):
 
 
 # ---- ranking ----
+
+
+def test_by_progress_a_new_leader_chooses_only_when_every_standby_has_reported(cluster):
+    pair_with(cluster, by_progress=True)
+    a, b, c = cluster.session("a").handle, cluster.session("b").handle, cluster.join("c").handle
+    cluster.report("b", progress=5)
+
+    def successors(*reported):
+        view = replace(cluster.view, reported=set(reported), noop_index=cluster.index + 1)
+        group = cluster.state.groups[cluster.group]
+        return [one.to for one in choose(view, group, {0: Cause.EXPIRED}, ended={a}).grants]
+
+    assert successors(b) == []
+    cluster.report("c", progress=9)
+    assert successors(b, c) == [c]
+
+
+@pytest.mark.parametrize("zones", ["xy", "yx"])
+def test_without_a_zone_preference_zones_do_not_choose_the_successor(cluster, zones):
+    cluster.create()
+    cluster.join("a", zone="x")
+    cluster.run_planner()
+    cluster.join("b", zone=zones[0])
+    cluster.join("c", zone=zones[1])
+    cluster.advance_ms(LEASE_MS + 200, alive="bc")
+    assert cluster.primary() == "b"
 
 
 def test_by_progress_chooses_the_member_with_the_highest_progress(cluster):
