@@ -3,12 +3,15 @@
 tests/tools/sim/test_reads.py has the orders of events that need a network.
 """
 
+from unittest.mock import Mock
+
 import pytest
 
 from coord.core.commands import Note
 from coord.core.events import Passed
 from coord.node.coordinator import BARRIER_BIT
-from coord.node.leader.reads import READ_BIT
+from coord.node.leader.reads import READ_BIT, Reads
+from coord.node.pending import PendingRequests
 from coord.node.receipts import Receipts
 from coord.node.replica import CHECKPOINT_TOKEN
 from coord.store.v1.peer_pb2 import AppendReply, Raft
@@ -83,6 +86,40 @@ def test_a_leader_of_an_earlier_release_answers_with_an_entry(monkeypatch):
     last_index = leader.engine.status().last_index
     replicas.until(read(next(replicas.others(leader.name))), within_ms=50, what="the read passed")
     assert leader.engine.status().last_index == last_index + 1
+
+
+def test_a_barrier_without_the_bit_waits_for_the_disks():
+    replicas, leader = settled()
+    for node in replicas.nodes.values():
+        node.sync_ms = 80
+    leader.replica.read_barrier(BARRIER_BIT)
+    leader.due_ms = replicas.clock.ms
+    replicas.run(70)
+    assert Passed((BARRIER_BIT,)) not in leader.events
+    replicas.until(lambda: Passed((BARRIER_BIT,)) in leader.events, what="the barrier passed")
+
+
+def test_a_read_passes_once_and_a_withdrawn_one_never():
+    pending = PendingRequests()
+    for token in (1, 2, 3):
+        pending.add_barrier(token)
+    pending.remove_barriers([1])
+    pending.confirm_barriers([1, 2, 3], 7)
+    pending.remove_barriers([2])
+    pending.confirm_barriers([3], 9)  # The answer to its repetition.
+    assert [pending.take_passed(applied) for applied in (6, 7, 9)] == [(), (3,), ()]
+
+
+def test_one_reply_can_confirm_several_checks_and_each_read_is_answered_once():
+    engine = Mock()
+    engine.confirmed_index.return_value = 7
+    reads = Reads(engine)
+    for token in (1, 2):
+        reads.add("n2", [token])
+        reads.check()
+    reads.check()
+    assert reads.take_confirmed() == [("n2", [1], 7), ("n2", [2], 7)]
+    assert engine.check_leadership.call_count == 2, "without a read, nothing is sent"
 
 
 def test_tokens_that_need_an_entry_lack_the_bit():

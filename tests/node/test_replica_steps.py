@@ -291,6 +291,13 @@ def test_a_leader_keeps_stepping_in_the_quiet_period_after_a_restore(node):
     assert node.due_in_ms <= node.replica.leases.tick_ms()
 
 
+def test_a_leader_records_the_address_that_a_peer_reports():
+    node = Node(addresses={"n1": "one:1"}).lead()
+    node.replica.observe_report("n2", NodeReport(api="two:1"))
+    node.step()
+    assert c.SetAddresses(running=("n1=one:1", "n2=two:1"), configured=()) in node.engine.proposed()
+
+
 def test_a_new_role_needs_a_step_at_once(node):
     node.engine.follow("n3")
     assert node.due_in_ms == 0

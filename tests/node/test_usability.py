@@ -93,6 +93,7 @@ def test_a_router_counts_while_it_reports_and_reaches_the_primary():
     ("settings", "ahead", "lag_ms", "alive", "successor"),
     [
         ({}, 0, 0, "bc", "c"),
+        ({}, 1, 0, "bc", "b"),
         ({"synchronous": "strict"}, 1, 0, "bc", "c"),
         # As agents of 0.5.0 send it.
         ({"synchronous": "on", "synchronous_quorum": "not set"}, 1, 0, "bc", "c"),

@@ -4,6 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from coord.core.commands import Renew
+from coord.core.state import LockMode, Opening
 from coord.errors import AlreadyExists
 from coord.server.member.sessions import SessionCommands
 from coord.server.member.shared_ids import REMEMBER_S, SharedIds, shared_id_warnings
@@ -52,3 +54,25 @@ async def test_a_restarted_process_that_awaits_its_predecessor_is_not_named(leas
     scene = Scene()
     await scene.ask_twice(await scene.open(), leases=leases, renewed=renewed)
     assert scene.warnings() == []
+
+
+async def test_neither_a_waiting_lock_nor_an_id_without_a_session_is_named():
+    scene = Scene()
+    live = await scene.open()
+    for _ in range(2):
+        for fields in ({"member": "a", "lock": LockMode.WAIT}, {"member": "b"}):
+            scene.ids.note_refusal(scene.state, Opening(id=b"new", group="g", **fields))
+        scene.now_s += 1.1 * live.ttl_ms / 1000
+        scene.apply(Renew(handles=(live.handle,), sequences=(1,)))
+    assert scene.warnings() == []
+
+
+async def test_a_process_that_awaited_the_previous_session_does_not_count_against_the_next():
+    scene = Scene()
+    await scene.ask_twice(live := await scene.open(), leases=0.9, renewed=True)
+    scene.end(live)
+    live = await scene.open()
+    await scene.ask_twice(live, leases=0.9, renewed=True)
+    assert scene.warnings() == []
+    await scene.ask_twice(live, leases=0.9, renewed=True)
+    assert len(scene.warnings()) == 1
