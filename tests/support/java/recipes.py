@@ -126,7 +126,7 @@ async def check_basic_recipes(recipes, tmp_path, stack, start):
     """Runs the example, the unit test and the three recipes for Curator."""
     # With this hold, only a member that has left hands over.
     cluster = await one_node(stack, tmp_path, LONG_LEASE + GROUP + 'hold = "5m"\n')
-    for text, output in ("TestGrant", "working under term 7"), ("ship(", "shipping under"):
+    for text, output in ("TestGrant", "working under term 7"), ("ship(17", "shipping under"):
         process = await start(cluster, *recipes.fragment(text))
         await until_printed(process, output)
         await until_printed(process, "the fragment has ended")
