@@ -125,7 +125,7 @@ async def run_agent(cluster: LocalCluster, limit: Path | None) -> AsyncIterator[
     enter: tuple[str, ...] = ()
     if limit is not None:
         script = f'echo {TASKS_MAX} >"$0/pids.max"; echo 0 >"$0/cgroup.procs"; exec "$@"'
-        enter = ("sh", "-ec", script, str(limit.parent))
+        enter = ("/bin/sh", "-ec", script, str(limit.parent))
     agent = await spawn(
         *(*enter, sys.executable, "-m", "coord.agent.main", "--config", str(config), "--"),
         *(*program, str(cluster.folder), str(service)),
