@@ -10,6 +10,7 @@ from coord.core.planning import requests
 from coord.core.planning.assignment import choose
 from coord.core.planning.explain import explain
 from coord.core.planning.planner import GROUPS_PER_PASS
+from coord.core.restarts import Restart
 from coord.core.state import Cause, Failback, FailoverMode, ZonePreference
 from coord.errors import Conflict, InvalidArgument, NotFound
 
@@ -241,6 +242,16 @@ def test_failback_waits_until_the_better_member_has_been_fit_for_the_hold_time(c
     cluster.advance_ms(700, alive=["a", "b"])
     cluster.release("b")
     assert cluster.primary() == "a"
+
+
+def test_there_is_no_failback_during_a_rolling_restart(cluster):
+    pair_with(cluster, failback=Failback.WHEN_HEALTHY, failback_hold_ms=200)
+    cluster.advance_ms(1100, alive=["b"])
+    cluster.join("a", priority=10)
+    groups = cluster.state.groups
+    groups[cluster.group] = replace(groups[cluster.group], restarts=(Restart(id="r"),))
+    cluster.advance_ms(900, alive=["a", "b"])
+    assert groups[cluster.group].slots[0].release is None
 
 
 def test_too_many_failovers_stop_and_wait_for_an_operator(cluster):

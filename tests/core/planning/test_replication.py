@@ -143,3 +143,18 @@ def test_failback_under_load_does_not_need_the_newest_report(cluster):
     cluster.report("c", replication=streaming(0), progress=6)
     cluster.advance_ms(3000, alive="abc")
     assert release(cluster).to == "b"
+
+
+def test_a_drain_waits_for_a_report_of_the_lag_from_after_its_start(cluster):
+    """An earlier one may predate a large transaction."""
+    cluster.create()
+    cluster.join("a")
+    cluster.run_planner()
+    cluster.join("b")
+    cluster.report("b", replication=streaming(0))
+    cluster.advance_ms(400, alive="ab")
+    cluster.apply(SetDrain(request_id="d", group=cluster.group, member="a", drained=True))
+    cluster.run_planner()
+    assert release(cluster) is None
+    cluster.advance_ms(3000, alive="ab")
+    assert release(cluster) is not None

@@ -1,6 +1,7 @@
 """The lineage record, from the agent's tracker through a node and back."""
 
 import asyncio
+from dataclasses import replace
 from types import SimpleNamespace
 
 import grpc
@@ -16,7 +17,7 @@ from coord.core.commands import Ending, RaiseLevel, Transfer
 from coord.core.fsm.restore import restore_state
 from coord.core.planning.ranking import FAILED, Report
 from coord.core.state import Cause
-from coord.errors import Conflict
+from coord.errors import Conflict, InvalidArgument, OutcomeUnknown
 from coord.system import SystemClock
 from tests.support.server.members import join, refusal
 
@@ -84,6 +85,52 @@ async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path
         assert (str(record.position), str(record.confirmed)) == ("0-1-9", "0-1-8")
         assert record.promotable == ("a", "b")
         assert len(env.node.state.requests) == requests
+
+
+async def test_a_list_with_an_unknown_outcome_is_repeated_as_one_request(serving, tmp_path):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        client = group.client
+        send, requests = client._send, len(env.node.state.requests)
+
+        async def lose_answer(request, in_doubt):
+            await send(request, in_doubt)
+            raise OutcomeUnknown("no answer")
+
+        async def refuse(*_, **__):
+            raise InvalidArgument("this says nothing about the first attempt")
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(client, "_send", lose_answer)
+            with pytest.raises(OutcomeUnknown):
+                await client.set_promotable(0, group.term, "db", ("a",))
+            patch.undo()
+            patch.setattr(client._nodes, "call", refuse)
+            with pytest.raises(OutcomeUnknown):
+                await client.set_promotable(0, group.term, "db", ("a",))
+        await client.set_promotable(0, group.term, "db", ("a",))
+        assert (group.stored.heirs, len(env.node.state.requests)) == (("a",), requests + 1)
+
+
+@pytest.mark.parametrize(("forced", "settled"), [(False, ("1",)), (True, ())])
+async def test_after_a_forced_failover_the_former_primarys_commits_are_not_expendable(
+    serving, tmp_path, forced, settled
+):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        slot = replace(group.stored.slots[0], forced=forced)
+        env.node.state.groups["g"] = replace(group.stored, slots=(slot,))
+        await group.tracker("a").open(
+            0, group.term, "db", gtid("0-1-9"), promotable=BOTH, writer="2"
+        )
+        assert (await group.client.read()).record.settled == settled
+
+
+async def test_a_primary_whose_server_restarts_needs_no_answer_from_its_standby(serving, tmp_path):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        decision = await group.primary.promotion(gtid("0-1-5"), group.term)
+        assert decision.action is PromotionStep.PROMOTE
 
 
 async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
