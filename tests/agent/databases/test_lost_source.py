@@ -4,10 +4,12 @@ import asyncio
 import socket
 import subprocess
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 
-from coord.agent.databases.storage import lost_source
+from coord.agent.databases.storage import data_directory, lost_source
+from coord.errors import Unavailable
 from coord.system import descriptors
 from tests.support.waiting import until
 
@@ -52,3 +54,26 @@ async def test_only_the_commands_connections_to_its_source_are_watched(tmp_path,
         await until(lambda: ends_by_itself(later))
         assert not ends_by_itself(elsewhere)
         assert not ends_by_itself(foreign)
+
+
+async def test_the_watch_finds_the_clone_command_and_ends_with_it(tmp_path, monkeypatch):
+    watches, before = [], asyncio.all_tasks()
+
+    async def watch_source(host, variable):
+        watches.append((host, variable))
+        await asyncio.Event().wait()
+
+    async def run_tool(processes, argv, variables):
+        await until(lambda: watches)
+        [(host, variable)] = watches
+        assert host == "db-a"
+        assert variable in [f"{name}={value}" for name, value in variables.items()]
+        return Mock(succeeded=False)
+
+    monkeypatch.setattr(data_directory, "watch_source", watch_source)
+    monkeypatch.setattr(data_directory, "run_tool", run_tool)
+    settings = Mock(clone_command=("copy",), remote_role="r", as_account=lambda argv: argv)
+    directory = data_directory.DataDirectory(settings, data_directory.POSTGRES)
+    with pytest.raises(Unavailable, match="clone_command copy"):
+        await directory.run_clone_command(None, tmp_path, "db-a:5432", {})
+    await until(lambda: asyncio.all_tasks() <= before)

@@ -76,3 +76,14 @@ async def test_a_process_that_awaited_the_previous_session_does_not_count_agains
     assert scene.warnings() == []
     await scene.ask_twice(live, leases=0.9, renewed=True)
     assert len(scene.warnings()) == 1
+
+
+async def test_only_the_latest_refusals_are_remembered(monkeypatch):
+    monkeypatch.setattr("coord.server.member.shared_ids.REMEMBERED_MAX", 1)
+    scene = Scene()
+    await scene.open("b")
+    await scene.ask_twice(await scene.open(), leases=1.1, renewed=True)
+    assert scene.warnings()
+    with pytest.raises(AlreadyExists):
+        await scene.open("b", address="new:2")
+    assert scene.warnings() == []
