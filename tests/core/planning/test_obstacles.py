@@ -57,3 +57,12 @@ def test_a_failover_proceeds_but_prefers_no_obstacle(cluster, obstacles, of_c, s
     cluster.state.groups[cluster.group] = replace(cluster.state.groups[cluster.group], data="1")
     cluster.advance_ms(1100, alive="bc")
     assert cluster.primary() == successor
+
+
+def test_a_switchover_needs_force_to_lose_a_replication_slot(cluster, obstacles):
+    slots = {cluster.session(member).handle: ("slot s",) for member in "ac"}
+    view = replace(cluster.view, succession=lambda one: Succession(resources=slots.get(one, ())))
+    with pytest.raises(Conflict, match="lacks slot s"):
+        requests.switchover(view, cluster.group, 0, "b")
+    assert requests.switchover(view, cluster.group, 0, "b", force=True).asked[0].to == "b"
+    assert requests.switchover(view, cluster.group, 0, "c").asked[0].to == "c"
