@@ -108,3 +108,8 @@ def test_a_torn_end_prevents_no_promotion(make_cluster, reboot):
         (cluster.b.data / Flag.VERIFIED).unlink()
     cluster.b.start()
     assert cluster.primary().count() == ROWS
+
+
+def test_a_new_clone_starts_at_the_first_attempt(cluster):
+    cluster.bootstrap(cluster.a, cluster.b)
+    assert "the program ended" not in cluster.b.log()

@@ -96,10 +96,11 @@ class Server:
             return log_index(self.data, self._reloader.applied().options, "relay-log")
 
     async def relay_log_damage(self, *, rebooted: bool) -> str:
-        """See `find_damage`. Valid after `prepare`."""
+        """See `find_damage`. It goes by the options of the next start: a clone has had none."""
         with self._file_errors():
-            base = log_base(self.data, self._reloader.applied().options, "relay-log")
-            index = self.relay_log_index()
+            options = self._configuration.effective()
+            base = log_base(self.data, options, "relay-log")
+            index = log_index(self.data, options, "relay-log")
             return await asyncio.to_thread(find_damage, self.data, index, base, rebooted=rebooted)
 
     def directories(self) -> Iterator[Path]:
