@@ -203,6 +203,7 @@ class MariadbControl(ReplicationControl):
         try:
             rest = await asyncio.to_thread(
                 unapplied,
+                self.server.data,
                 index,
                 file,
                 offset,

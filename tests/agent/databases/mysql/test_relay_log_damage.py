@@ -45,7 +45,7 @@ def write(tmp_path):
 
 
 def last(index, offset=4, **options):
-    return unapplied(index, "relay.000001", offset, "0-1-0", **options).last
+    return unapplied(index.parent, index, "relay.000001", offset, "0-1-0", **options).last
 
 
 def damage(index, *, rebooted=True):
@@ -102,6 +102,12 @@ def test_what_follows_a_gap_is_never_applied(write):
     with pytest.raises(StorageError, match="damaged"):
         last(index)
     assert last(index, unproven=True) == "0-1-2"
+
+
+def test_an_index_in_another_directory_names_files_in_the_data_directory(write, tmp_path):
+    (tmp_path / "logs").mkdir()
+    index = write(LOG).rename(tmp_path / "logs/relay.index")
+    assert unapplied(tmp_path, index, "relay.000001", 4, "0-1-0").last == "0-1-3"
 
 
 def test_only_a_power_cut_leaves_a_last_event_with_wrong_bytes(write):

@@ -91,9 +91,12 @@ def test_a_transaction_that_was_applied_out_of_order_is_not_repeated(tmp_path):
     events = b"".join(begin + event(relay_logs.XID) for begin in begins)
     (tmp_path / "relay.1").write_bytes(b"\xfebin" + events)
     (tmp_path / "index").write_text("./relay.1\n")
-    assert relay_logs.unapplied(tmp_path / "index", "relay.1", 4, "0-1-5,1-1-4").last == "1-1-5"
+    assert (
+        relay_logs.unapplied(tmp_path, tmp_path / "index", "relay.1", 4, "0-1-5,1-1-4").last
+        == "1-1-5"
+    )
     with pytest.raises(StorageError, match="several GTID domains"):
-        relay_logs.unapplied(tmp_path / "index", "relay.1", 4, "0-1-4,1-1-5")
+        relay_logs.unapplied(tmp_path, tmp_path / "index", "relay.1", 4, "0-1-4,1-1-5")
 
 
 @pytest.mark.parametrize(

@@ -51,6 +51,7 @@ class RelayedTransaction(NamedTuple):
 
 
 def unapplied(
+    data: Path,
     index: Path,
     file: str,
     offset: int,
@@ -70,7 +71,7 @@ def unapplied(
     }
     first, last, servers = None, {}, set()
     try:
-        paths = [index.parent / entry for entry in listed_files(index)]
+        paths = [data / entry for entry in listed_files(index)]
         if file in (names := [path.name for path in paths]):
             paths = paths[names.index(file) :]
         for one in _transactions(events(paths, offset * (file in names), rebooted=rebooted)):
