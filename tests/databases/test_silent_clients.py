@@ -2,6 +2,7 @@
 
 import os
 import signal
+import socket
 import struct
 import threading
 import time
@@ -22,13 +23,14 @@ SENDERS = "SELECT count(*) FROM pg_stat_replication"
 FILL = "INSERT INTO shop.t SELECT generate_series(1, {})"
 
 
-def start(make_cluster, members=2, synchronous="strict", **settings):
+def start(make_cluster, members=2, synchronous="strict", stop_timeout=None, **settings):
     """No timeout of the server ends a sender, so a shutdown that waits for one ends by SIGKILL."""
     cluster = make_cluster(synchronous=synchronous, lease="20s")
     cluster.settings |= settings
     cluster.options += ["wal_level=logical", "wal_sender_timeout=0", "max_connections=30"]
     for host in cluster.hosts:
         host.options.append(f"unix_socket_directories={host.home}")
+        host.tables["process"] = {"stop_timeout": stop_timeout}
     cluster.bootstrap(*cluster.hosts[:members])
     return cluster
 
@@ -128,6 +130,45 @@ def test_a_consumer_that_is_ten_seconds_behind_gets_everything(make_cluster, loc
     consumer.join(60)
     assert sum("INSERT" in line for line in received) == rows
     assert ENDED not in a.log()
+
+
+@pytest.mark.matrix
+def test_a_consumer_is_awaited_while_a_large_transaction_is_decoded(make_cluster):
+    """The sender has no output for most of it."""
+    cluster = start(make_cluster, stop_timeout="4m")
+    a, changes = cluster.a, cluster.dir / "changes"
+    a.sql("CREATE TABLE shop.published (t text)", "CREATE PUBLICATION p FOR TABLE shop.published")
+    a.sql("SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
+    options = ("-o", "proto_version=1", "-o", "publication_names=p", "-f", changes)
+    connect(a, "pg_recvlogical", "-n", "-d", "postgres", "-S", "cdc", "--start", *options)
+    a.sql(f"{FILL.format(2_000_000)}; INSERT INTO shop.published VALUES ('the last row')")
+    a.process.terminate()
+    a.process.wait(250)
+    assert ENDED not in a.log()
+    assert b"the last row" in changes.read_bytes()
+
+
+@pytest.mark.matrix
+def test_a_consumer_whose_host_only_accepts_the_data_is_ended(make_cluster):
+    """That is how a hung one on another host appears."""
+    cluster = start(make_cluster)
+    a = cluster.a
+    a.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
+
+    def discard(stream):
+        while stream.recv(1 << 16):
+            pass
+
+    with closing(a.connect(replication="database")) as consumer:
+        consumer.pgconn.send_query(b"START_REPLICATION SLOT cdc LOGICAL 0/0")
+        with socket.socket(fileno=os.dup(consumer.fileno())) as stream:
+            stream.setblocking(True)
+            threading.Thread(target=discard, args=[stream], daemon=True).start()
+            wait_for(lambda: a.value(f"{SENDERS} WHERE state = 'streaming'") == 2)
+            a.insert()
+            a.stop()
+    assert a.log().count(ENDED) == 1
+    assert "SIGKILL" not in a.log()
 
 
 @pytest.mark.matrix

@@ -27,12 +27,23 @@ def test_a_client_is_awaited_for_as_long_as_it_reads_or_answers():
     assert silent_at(lambda now: Sender(Flow(transferred=now // 1500)), 0) is None
 
 
+def polling(now):
+    return Sender(Flow(), now, frozenset({"1"}))
+
+
 def test_a_sender_that_works_is_not_taken_for_one_that_polls():
     def decoding(now):
-        return Sender(Flow(), cpu_ms=now, files=frozenset({str(min(now, 6000) // 1000)}))
+        return Sender(Flow(), now / 5000, frozenset({str(now // 5000)}))
 
-    assert silent_at(decoding) == 8000
+    assert silent_at(decoding) is None
+    assert silent_at(lambda now: decoding(now) if now < 6000 else polling(now)) == 7000
     assert silent_at(lambda _: Sender(Flow(), waits_for_disk=True), 0) is None
+
+
+def test_a_sender_that_reads_a_large_transaction_back_waits_only_if_it_has_output():
+    files = frozenset({"pg_replslot/cdc/xid-729-lsn-0-3000000.spill"})
+    assert silent_at(lambda now: Sender(Flow(), now, files)) is None
+    assert silent_at(lambda now: Sender(Flow(queued=99), now, files)) == 2000
 
 
 @pytest.mark.parametrize("family", [socket.AF_INET, socket.AF_UNIX])

@@ -20,9 +20,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from coord.agent.databases.postgres.config.parameters import segment_size
 from coord.agent.databases.postgres.server.local import Server, postmaster_pid, server_status
 from coord.agent.databases.postgres.server.processes import WAL_SENDER, children
 from coord.agent.databases.sessions.socket_queues import Flow, tcp_flows, unix_queued
+from coord.agent.databases.storage.data_directory import POSTGRES
 from coord.errors import StorageError
 from coord.interfaces import Clock, NodeMs
 from coord.system.process import process_stat
@@ -31,14 +33,15 @@ from coord.system.timeouts import scaled
 log = logging.getLogger("coord.agent")
 
 SILENT_MS: Final = 2000
-POLLING_CPU_MS: Final = 500
-"""A sender that computes for this long, without output or a further file, is polling. Decoding one
-WAL segment takes less."""
+POLLING_SEGMENTS: Final = 2
+"""A sender that reads more than this many WAL segments' worth without opening a further file is
+polling: it reads the last page again and again. Its CPU time would not tell that from decoding."""
 IDLE_S: Final = 1.0
 """How often to look for a shutdown that nobody has announced."""
 POLL_S: Final = 0.1
 CLIENT_PORT: Final = re.compile(rb"\((\d+)\)")
 """In the title of a sender, unless its client uses a Unix socket."""
+READ_BYTES: Final = re.compile(rb"rchar: (\d+)")
 WAKEUPS: Final = re.compile(rb"\nvoluntary_ctxt_switches:\s*(\d+)")
 
 
@@ -46,10 +49,17 @@ class Sender(NamedTuple):
     """What is seen of a WAL sender at one moment."""
 
     flow: Flow
-    cpu_ms: int = 0
+    segments_read: float = 0
+    """What it has read from all files, in units of a WAL segment. 0 if that cannot be told."""
     files: frozenset[str] = frozenset()
     """Its open files. Empty if they may not be read."""
     waits_for_disk: bool = False
+
+    @property
+    def works(self) -> bool:
+        """It waits for its disk, or decodes a large transaction, whose files it opens twice."""
+        spills = any(name.endswith(".spill") for name in self.files)
+        return self.waits_for_disk or (spills and not self.flow.queued)
 
 
 @dataclass(slots=True)
@@ -65,12 +75,12 @@ class Silence:
     def is_too_long(self, now: NodeMs, sender: Sender, *, checkpointed: bool) -> bool:
         """Takes the next observation."""
         before = self.sender
-        works = sender.waits_for_disk or not sender.files <= before.files
+        works = sender.works or not sender.files <= before.files
         if works or sender.flow != before.flow or checkpointed != self.checkpointed:
             self.since_ms, self.checkpointed = now, checkpointed
             self.sender = sender._replace(files=before.files | sender.files)
             return False
-        polls = sender.cpu_ms - before.cpu_ms >= POLLING_CPU_MS
+        polls = sender.segments_read - before.segments_read > POLLING_SEGMENTS
         is_awaited = sender.flow.queued > 0 or polls or checkpointed
         return is_awaited and now - self.since_ms >= scaled(SILENT_MS)
 
@@ -131,15 +141,15 @@ class SilentClients:
     def _read_senders(self) -> dict[int, Sender]:
         senders, titles = {}, self._titles()
         flows = tcp_flows(self._server.settings.port) if titles else {}
+        size = segment_size((self._server.data / POSTGRES.marker).read_bytes()) or 16 << 20
         for pid, title in titles.items():
             files = _open_files(pid)
             with suppress(FileNotFoundError, ProcessLookupError):
                 port = CLIENT_PORT.search(title)
                 flow = flows.get(int(port[1])) if port else _unix_flow(pid, files)
-                stat = process_stat(pid)
-                cpu_ms = stat.cpu_ticks * 1000 // os.sysconf("SC_CLK_TCK")
+                waits_for_disk = process_stat(pid).state == "D"
                 if flow is not None:
-                    senders[pid] = Sender(flow, cpu_ms, files, stat.state == "D")
+                    senders[pid] = Sender(flow, _read_bytes(pid) / size, files, waits_for_disk)
         return senders
 
 
@@ -149,6 +159,13 @@ def _unix_flow(pid: int, files: Set[str]) -> Flow | None:
     inodes = {int(name[8:-1]) for name in files if name.startswith("socket:[")}
     wakeups = WAKEUPS.search(Path(f"/proc/{pid}/status").read_bytes())
     return Flow(unix_queued(inodes), int(wakeups[1])) if inodes and wakeups else None
+
+
+def _read_bytes(pid: int) -> int:
+    with suppress(OSError):
+        if found := READ_BYTES.match(Path(f"/proc/{pid}/io").read_bytes()):
+            return int(found[1])
+    return 0
 
 
 def _open_files(pid: int) -> frozenset[str]:
