@@ -69,6 +69,7 @@ def test_a_voter_that_lacks_the_session_is_bound_once_it_has_it(node):
     lagging = Node()
     lagging.state = Log().state
     assert lagging.vouch(asker=node)
+    lagging.voter.prune(lagging.state, lagging.now_ms)
     lagging.state = node.state
     assert not lagging.consent()
 

@@ -153,6 +153,18 @@ def test_only_an_accepted_later_append_confirms(later, fields, raft_term, confir
     assert leader.engine.confirmed_index(check) is None
 
 
+def test_an_append_that_was_lost_with_its_link_confirms_nothing():
+    leader = SingleEngine()
+    leader.become_leader()
+    check = leader.engine.check_leadership()
+    assert "n2" in dict(leader.step().outbox)
+    for change_link in (leader.engine.disconnected, leader.engine.connected):
+        change_link("n2")
+        leader.step()
+        assert leader.engine.leadership().is_leader
+        assert leader.engine.confirmed_index(check) is None
+
+
 def test_replies_of_a_later_term_do_not_confirm_a_check():
     leader = SingleEngine()
     leader.become_leader()

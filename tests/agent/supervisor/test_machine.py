@@ -313,6 +313,18 @@ def test_an_obsolete_promotion_is_interrupted() -> None:
     ]
 
 
+def test_an_interrupted_promotion_keeps_the_slot_until_the_program_has_exited():
+    harness = Harness(role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
+    harness.do("started")
+    harness.renew()
+    harness.do("promoted", FIRST)
+    harness.do("demoted", FIRST)
+    harness.do("role_change_finished", False, "cancelled", unknown=True)
+    assert [type(action) for action in harness.do("role_change_finished", True)] == [Stop]
+    assert harness.kill_at_ms is not None
+    assert harness.exit()[0] == Stopped()
+
+
 def test_a_failed_promotion_causes_a_step_down() -> None:
     harness = Harness(role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
     harness.do("started")

@@ -14,7 +14,11 @@ from coord.agent.databases.lineage.rules import (
     PromotionStep,
 )
 from coord.agent.databases.postgres.synchronous.quorum import QuorumStandbys
-from coord.agent.databases.postgres.synchronous.sync_standbys import SyncStandbys, WaitFor
+from coord.agent.databases.postgres.synchronous.sync_standbys import (
+    SETTLE_MS,
+    SyncStandbys,
+    WaitFor,
+)
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.settings import SynchronousMode
 
@@ -155,6 +159,20 @@ def test_two_standbys_that_join_together_become_promotable():
         while step := sync.next(now, 9, {"b": 9, "c": 9}):
             sync.done(step)
     assert (sync.promotable, sync.slack) == (("a", "b", "c"), 1)
+
+
+def test_a_standby_that_is_briefly_disconnected_does_not_count_as_caught_up():
+    sync = QuorumStandbys("a", STRICT, count=2)
+    sync.begin(("a",))
+
+    def promotable_at(now, streaming):
+        while step := sync.next(now, 9, streaming):
+            sync.done(step)
+        return sync.promotable
+
+    assert promotable_at(0, {"b": 9, "c": 1}) == ("a",)
+    assert promotable_at(SETTLE_MS, {"b": 9}) == ("a",)
+    assert promotable_at(SETTLE_MS + 1, {"b": 9, "c": 9}) == ("a", "b", "c")
 
 
 def test_an_old_primary_that_was_restored_from_a_snapshot_completes_no_quorum():
