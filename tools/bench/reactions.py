@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from contextlib import asynccontextmanager, contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
+from statistics import median
 
 import grpc.aio
 
@@ -36,13 +37,14 @@ LIMIT_S = 60.0
 POLL_S = 0.02
 QUIET_S = 2
 """Before a fault, so that nothing earlier is still under way."""
+ELECTIONS = 5
 TASKS_MAX = 100
 IDLE_S = 5
 """From the loss of a standby to the next commit. A caller's usual connect_timeout is this long."""
 
 
 async def time_reactions() -> dict[str, float]:
-    return await time_election() | await time_programs() | await time_postgres()
+    return await time_elections() | await time_programs() | await time_postgres()
 
 
 async def seconds_until(check: Callable[[], Awaitable[bool]]) -> float:
@@ -55,26 +57,35 @@ async def seconds_until(check: Callable[[], Awaitable[bool]]) -> float:
 # ---- the nodes ----
 
 
-async def time_election() -> dict[str, float]:
-    async with start_cluster(DEFAULT_TIMING.lease) as cluster:
-        old = await cluster.leader()
-        other = next(node for node in cluster.nodes.values() if node.name != old)
-        async with open_channel(other.api) as channel:
-            stub = discovery_pb2_grpc.DiscoveryServiceStub(channel)
-            # Any other read would give Raft work, and the cluster would not be quiet.
-            request = discovery_pb2.GetPrimaryRequest(
-                group=GROUP, consistency=discovery_pb2.CONSISTENCY_LOCAL
-            )
+async def time_elections() -> dict[str, float]:
+    """An idle node has chores once a second, so the faults are spread over a second."""
+    times = []
+    for number in range(ELECTIONS):
+        # A new cluster, because nodes wait longer for a while after one of them has stalled.
+        async with start_cluster(DEFAULT_TIMING.lease) as cluster:
+            times.append(await time_election(cluster, QUIET_S + number / ELECTIONS))
+    return {"election_s": median(times)}
 
-            async def is_replaced() -> bool:
-                with suppress(grpc.aio.AioRpcError):
-                    return (await stub.GetPrimary(request)).header.leader not in ("", old)
-                return False
 
-            await is_replaced()  # Connects.
-            await asyncio.sleep(QUIET_S)
-            async with node_faults.frozen(cluster, [old]):
-                return {"election_s": await seconds_until(is_replaced)}
+async def time_election(cluster: LocalCluster, quiet_s: float) -> float:
+    old = await cluster.leader()
+    other = next(node for node in cluster.nodes.values() if node.name != old)
+    async with open_channel(other.api) as channel:
+        stub = discovery_pb2_grpc.DiscoveryServiceStub(channel)
+        # Any other read would give Raft work, and the cluster would not be quiet.
+        request = discovery_pb2.GetPrimaryRequest(
+            group=GROUP, consistency=discovery_pb2.CONSISTENCY_LOCAL
+        )
+
+        async def is_replaced() -> bool:
+            with suppress(grpc.aio.AioRpcError):
+                return (await stub.GetPrimary(request)).header.leader not in ("", old)
+            return False
+
+        await is_replaced()  # Connects.
+        await asyncio.sleep(quiet_s)
+        async with node_faults.frozen(cluster, [old]):
+            return await seconds_until(is_replaced)
 
 
 # ---- a program under the agent ----
