@@ -53,7 +53,7 @@ class Migration(migrations.Migration):
     dependencies = {dependencies}
     operations = [migrations.RunSQL("CREATE TABLE {table} (id serial, host text)")]
 """
-ROUTER_PIDS = "systemctl show 'coord-router@*' --property Id,MainPID"
+ROUTER_PIDS = "systemctl show 'coord-router@*' --value --property MainPID | sort"
 
 guide = partial(section, "how-to/django.md")
 
