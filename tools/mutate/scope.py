@@ -41,7 +41,7 @@ SOURCES = (
     "coord/agent/databases/sessions/cancelled_commits.py",
     *_modules("agent/databases", "bootstrap promotion_watch start_plan"),
     *_modules("agent/databases/storage", "data_directory lost_source replacement set_aside"),
-    "coord/agent/health/dead_disk.py",
+    *_modules("agent/health", "dead_disk skipping"),
     # Access
     *_modules("config", "access load_access"),
     "coord/core/lock_names.py",
@@ -149,6 +149,7 @@ TESTS = (
     "tests/agent/process/test_jobs.py",
     "tests/agent/databases",
     "tests/agent/health/test_dead_disk.py",
+    "tests/agent/health/test_shortages.py",
     "tests/server/admin/test_switchover.py",
     "tests/server/test_serving.py",
     "tests/fencing/test_sqlite.py",
