@@ -114,6 +114,53 @@ def test_only_a_power_cut_leaves_a_last_event_with_wrong_bytes(write):
     index = write(LOG[:-8] + bytes(8))
     assert damage(index, rebooted=False)
     assert not damage(index, rebooted=True)
+    with pytest.raises(StorageError, match="damaged"):
+        last(index, rebooted=False)
+
+
+@pytest.mark.parametrize(
+    ("flags", "kind", "statement", "is_complete"),
+    [
+        pytest.param(1, 2, b"CREATE TABLE t", True, id="standalone"),
+        pytest.param(1, 165, b"compressed", True, id="standalone and compressed"),
+        pytest.param(1, 5, b"variable", False, id="what precedes a standalone statement"),
+        pytest.param(0, 2, b"COMMIT", True, id="commit"),
+        pytest.param(0, 2, b"ROLLBACK", True, id="rollback"),
+        pytest.param(0, 2, b"INSERT", False, id="statement"),
+        pytest.param(0, 23, b"COMMIT", False, id="a row with that text"),
+        pytest.param(0, 38, b"xid", True, id="prepared"),
+    ],
+)
+def test_the_replay_covers_a_transaction_only_with_its_last_event(
+    write, flags, kind, statement, is_complete
+):
+    begin = event(162, struct.pack("<QIB", 4, 0, flags))
+    index = write(LOG + begin + event(kind, b"db\0" + statement))
+    found = unapplied(index, "relay.000001", 4, "0-1-1")
+    assert found == ("relay.000001", SECOND, "0-1-4" if is_complete else "0-1-3", {1})
+
+
+def test_a_commit_without_a_checksum_ends_a_transaction(write):
+    def unchecked(kind, body):
+        return struct.pack("<4xBII6x", kind, 1, 19 + len(body)) + body
+
+    begin = unchecked(162, struct.pack("<QIB", 1, 0, 0))
+    assert last(write(b"\xfebin" + begin + unchecked(2, b"db\0COMMIT"))) == "0-1-1"
+
+
+def test_the_replay_begins_in_the_file_of_its_position(write):
+    index = write(None, LOG)
+    assert unapplied(index, "relay.000002", SECOND, "0-1-1")[:2] == ("relay.000002", SECOND)
+
+
+def test_the_replay_skips_the_rest_of_a_transaction_that_began_before_its_position(write):
+    commit = SECOND - len(event(16, b"x" * 8))
+    assert unapplied(write(LOG), "relay.000001", commit, "0-1-1").offset == SECOND
+
+
+def test_an_encrypted_log_is_not_taken_for_an_empty_one(write):
+    with pytest.raises(StorageError, match="encrypted"):
+        last(write(NEW + event(164, b"key")), unproven=True)
 
 
 def test_the_replay_skips_damage_before_its_position(write):

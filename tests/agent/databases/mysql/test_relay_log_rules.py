@@ -13,6 +13,7 @@ from coord.agent.databases.mysql.mariadb import MariadbControl
 from coord.agent.databases.mysql.replication import unsynced
 from coord.agent.databases.mysql.server import relay_logs, replica_files
 from coord.agent.databases.mysql.server.state import ServerState
+from coord.agent.databases.mysql.synchronous import large_transactions
 from coord.agent.databases.mysql.synchronous.large_transactions import LargeTransactions
 from coord.agent.databases.mysql.synchronous.promotable import Promotable
 from coord.agent.databases.replication.history import History
@@ -20,6 +21,7 @@ from coord.agent.databases.settings import SynchronousMode
 from coord.agent.databases.storage.flags import Flag
 from coord.errors import StorageError, Unavailable
 from tests.support.agent.mysql import mysql
+from tools.polling import eventually
 
 
 def test_the_choice_brings_appliers_unless_their_number_is_given(tmp_path):
@@ -118,6 +120,49 @@ async def test_on_waits_only_while_a_current_standby_stores(grows_ms, backlog, d
             break
     assert now == dropped_ms
     assert ("sync_relay_log" in str(large.warning)) == (dropped_ms > 1000)
+
+
+async def test_a_check_that_is_slow_or_about_an_unknown_standby_gives_no_more_time():
+    answer = asyncio.Event()
+
+    async def holds_the_lock(*_, **__):
+        await answer.wait()
+        return [[{"holder": 7}]]
+
+    large = LargeTransactions(Mock(server=Mock(query_each=holds_the_lock)))
+    primary = ServerState(applied=History.mariadb("0-1-2"), waiting=1)
+    standby = ServerState(history=History.mariadb("0-1-1"), ack_active=True)
+    storing = []
+    for now in (0, 500, 1000):
+        large.update(now, primary, {"b": standby, "c": None}, {"b": "b:1", "c": "c:1"})
+        storing.append(large.storing)
+        if now:
+            answer.set()
+        await asyncio.sleep(0)
+    large.close()
+    assert storing == [set(), set(), {"b"}]
+
+
+async def test_a_standby_announces_only_real_growth_of_its_relay_log(monkeypatch):
+    ends = [("1", 5000), ("1", 5000), ("1", 5010), ("1", 9000), ("1", 9000), ("2", 4), ("2", 4)]
+    control, announced = Mock(storing=set()), []
+
+    async def hold(*_, **__):
+        announced.append((sample, set(control.storing)))
+
+    def next_end(*_):
+        nonlocal sample
+        sample = ends.pop(0) if ends else sample
+        return sample
+
+    sample, control.server.query_each = None, hold
+    monkeypatch.setattr(large_transactions, "_end", next_end)
+    monkeypatch.setattr(large_transactions, "SAMPLE_S", 0)
+    task = asyncio.create_task(large_transactions.announce_growth(control))
+    await eventually(lambda: not ends)
+    assert not control.storing
+    task.cancel()
+    assert announced == [(("1", 9000), {""}), (("2", 4), {""})]
 
 
 async def test_only_a_standby_that_stores_gets_more_time_to_answer():

@@ -1,11 +1,17 @@
-"""Whether a PostgreSQL data directory holds the group's database."""
+"""Whether a PostgreSQL server holds the group's database, and how much of it."""
 
-from unittest.mock import Mock
+import asyncio
+from dataclasses import replace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from coord.agent.databases.lineage.group_record import GroupState
+from coord.agent.databases.postgres.replication import eligibility
 from coord.agent.databases.postgres.replication.eligibility import check_system_identifier
+from coord.agent.databases.postgres.server.state import ServerState
+from coord.agent.databases.replication.history import History
+from coord.errors import Unavailable
 
 
 @pytest.mark.parametrize(
@@ -27,3 +33,67 @@ def test_other_data_is_accepted_only_as_a_declared_upgrade(
     context.server.settings.upgraded_from = upgraded_from
     problem = check_system_identifier(context, GroupState(of_group, (), has_lineage=has_lineage))
     assert not problem if accepted else "holds another database" in problem
+
+
+STANDBY = ServerState(True, 100, 200, None, False, True, "", False, False, 0, 1, "")
+REPLAYING = replace(STANDBY, received_lsn=None)
+RESTORING = replace(REPLAYING, wait_event="RestoreCommand")
+PRIMARY = replace(REPLAYING, in_recovery=False)
+
+
+@pytest.fixture
+def servers(monkeypatch):
+    """Each address's state, or what a query there raises. One that is absent never answers."""
+    servers = {}
+
+    async def read(session):
+        if session.address not in servers:
+            await asyncio.Event().wait()
+        if isinstance(state := servers[session.address], Exception):
+            raise state
+        return state
+
+    monkeypatch.setattr(eligibility, "SqlSession", lambda _, address: Mock(address=address))
+    monkeypatch.setattr(eligibility, "read_identifier", AsyncMock(return_value="mine"))
+    monkeypatch.setattr(eligibility, "read_final_state", read)
+    monkeypatch.setattr(eligibility, "read_state", read)
+    return servers
+
+
+@pytest.mark.parametrize(
+    ("state", "record", "position"),
+    [
+        pytest.param(STANDBY, {}, 200, id="a standby counts with what it has received"),
+        pytest.param(REPLAYING, {}, None, id="the end of its WAL is unknown"),
+        pytest.param(RESTORING, {}, 100, id="it waits for the archive"),
+        pytest.param(RESTORING, {"slack": 1}, None, id="it may be the only one with a commit"),
+        pytest.param(PRIMARY, {"primary": "b"}, 100, id="the last primary"),
+        pytest.param(PRIMARY, {}, None, id="promoted by hand"),
+        pytest.param(replace(STANDBY, needs_rewind=True), {}, None, id="diverged"),
+    ],
+)
+async def test_a_peers_position_counts_if_it_is_final_and_the_groups(
+    servers, state, record, position
+):
+    servers["b:1"], context = state, Mock()
+    context.server.control().data = "mine"
+    context.lineage.addresses = {"a": "a:1", "b": "b:1"}
+    stored = Mock(record=Mock(**{"slack": 0, "primary": "a"} | record))
+    context.group_record.read = AsyncMock(return_value=stored)
+    expected = position and History.postgres(1, position, "")
+    assert await eligibility.read_peer(context, "b:1") == expected
+    context.server.control().data = "other"
+    assert await eligibility.read_peer(context, "b:1") == History()
+
+
+async def test_only_a_standby_with_the_whole_checkpoint_record_has_the_checkpoint(servers):
+    context = Mock()
+    context.server.require_control().checkpoint = 200
+    servers |= {
+        "at its beginning": STANDBY,
+        "promoted": replace(PRIMARY, applied_lsn=300),
+        "down": Unavailable("refused"),
+    }
+    assert not await eligibility.any_has_checkpoint(context, servers)
+    servers["beyond it"] = replace(STANDBY, received_lsn=300)
+    assert await eligibility.any_has_checkpoint(context, ["silent", *servers])

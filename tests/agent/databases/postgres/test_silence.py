@@ -2,12 +2,18 @@
 
 import os
 import socket
+import subprocess
+from contextlib import ExitStack
+from itertools import chain, count, repeat
+from unittest.mock import Mock
 
 import pytest
 
-from coord.agent.databases.postgres.replication.silent_clients import Sender, Silence
+from coord.agent.databases.postgres.replication import silent_clients
+from coord.agent.databases.postgres.replication.silent_clients import Sender, Silence, SilentClients
 from coord.agent.databases.sessions.socket_queues import Flow, tcp_flows, unix_queued
-from tools.polling import wait_for
+from coord.errors import StorageError
+from tools.polling import eventually, wait_for
 
 
 def silent_at(observe, checkpoint_ms=60_000):
@@ -20,6 +26,10 @@ def silent_at(observe, checkpoint_ms=60_000):
 def test_a_client_with_nothing_to_answer_has_time_from_the_checkpoint_on():
     assert silent_at(lambda _: Sender(Flow())) is None
     assert silent_at(lambda _: Sender(Flow()), checkpoint_ms=7000) == 9000
+
+
+def test_the_earlier_work_of_an_idle_sender_is_not_taken_for_polling():
+    assert silent_at(lambda _: Sender(Flow(), cpu_ms=60_000)) is None
 
 
 def test_a_client_is_awaited_for_as_long_as_it_reads_or_answers():
@@ -63,3 +73,53 @@ def test_each_read_of_a_local_client_is_seen(tmp_path, family):
             wait_for(lambda: queued() == 100)
             client.recv(30)
             assert queued() == 70
+
+
+@pytest.fixture
+def senders():
+    """Processes that stand in for WAL senders: each one's id and title, and the server's port."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, ExitStack() as stack:
+        found = {"exited": (2**22 + 1, b"[local]")}  # No process has so high an id.
+        for name in ("silent", "needed", "idle", "silent on a Unix socket"):
+            if "Unix" in name:
+                (client, server), title = socket.socketpair(), b"[local]"
+            else:
+                client = socket.create_connection(listener.getsockname())
+                server, title = listener.accept()[0], b"127.0.0.1(%d)" % client.getsockname()[1]
+            stack.enter_context(client)
+            stack.enter_context(server)
+            if name != "idle":
+                server.sendall(bytes(100))
+            process = stack.enter_context(subprocess.Popen(["cat"], stdin=server))
+            stack.callback(process.kill)
+            found[name] = process.pid, title
+        yield found, listener.getsockname()[1]
+
+
+async def test_a_shutdown_ends_only_the_senders_that_it_waits_for_in_vain(senders, monkeypatch):
+    found, port = senders
+    names = {pid: name for name, (pid, _) in found.items()}
+    server, status, signalled = Mock(settings=Mock(port=port)), Mock(return_value="ready"), []
+    control = Mock(is_shut_down=False)
+    server.require_control.side_effect = chain([StorageError("torn read")], repeat(control))
+    monkeypatch.setattr(silent_clients, "POLL_S", 0.001)
+    monkeypatch.setattr(silent_clients, "server_status", status)
+    monkeypatch.setattr(silent_clients, "postmaster_pid", Mock())
+    monkeypatch.setattr(silent_clients, "children", lambda *_: dict(found.values()))
+    monkeypatch.setattr(silent_clients, "_terminate", lambda pid: signalled.append(names[pid]))
+
+    async def needed(silent):
+        return silent & {found["needed"][0]}
+
+    clock = Mock(node_ms=count(step=1000).__next__)
+    SilentClients(server, clock, needed).start(expects_shutdown=True)
+    await eventually(lambda: status.call_count > 10)
+    assert not signalled
+
+    status.return_value, silent = "stopping", {"silent", "silent on a Unix socket"}
+    await eventually(lambda: all(signalled.count(name) > 3 for name in silent))
+    assert set(signalled) == silent
+
+    control.is_shut_down = True
+    await eventually(lambda: "idle" in signalled)
+    assert "needed" not in signalled

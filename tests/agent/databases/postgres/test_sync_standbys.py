@@ -202,6 +202,15 @@ def test_commits_are_protected_only_while_they_wait_for_every_promotable_standby
     assert not sync.drops_complete_standby(without_b), "b may lack a commit, so this cannot wait"
 
 
+def test_a_shutdown_repeats_a_change_in_doubt_before_it_drops_a_standby():
+    sync = FakePrimary().settled().sync
+    assert sync.without({"b"}) == SetPromotable(("a", "c"))
+    sync.tried(in_doubt := SetPromotable(("a", "b")))
+    assert sync.without({"b"}) == in_doubt
+    sync.done(in_doubt)
+    assert sync.without({"b"}) == SetPromotable(("a",))
+
+
 def test_a_standby_that_returns_must_reach_the_present_position():
     primary = FakePrimary().settled()
     primary.now += RECONNECT_MS + 1
