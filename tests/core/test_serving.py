@@ -259,6 +259,18 @@ def test_a_failing_owner_is_not_replaced_by_a_member_that_lacks_its_data(lost, s
     assert cluster.primary() == successor
 
 
+def test_an_owner_that_was_asked_to_leave_for_its_health_yields_to_a_member_that_lags():
+    cluster = Cluster()
+    cluster.serve()
+    cluster.report("a", progress=9, health=FAILED)
+    cluster.report("b", progress=5)
+    cluster.wait(300)
+    assert cluster.slots[0].release.cause == Cause.UNHEALTHY
+    cluster.report("a", progress=9, health=DEGRADED)
+    cluster.release("a")
+    assert cluster.primary() == "b"
+
+
 def test_a_long_outage_of_all_members_does_not_pass_them_over_for_long():
     cluster = Cluster()
     for pause_ms in [1000] * 30 + [PASSED_OVER_MAX_MS] * 30:

@@ -298,6 +298,15 @@ def test_a_leader_records_the_address_that_a_peer_reports():
     assert c.SetAddresses(running=("n1=one:1", "n2=two:1"), configured=()) in node.engine.proposed()
 
 
+def test_the_engine_learns_of_a_peers_disk_with_or_without_a_step(node):
+    node.engine.observe_report = Mock()
+    report = NodeReport(disk_grade=1)
+    node.replica.observe_report("n2", report)
+    node.receive("n3", node_report=report)
+    node.step()
+    assert node.engine.observe_report.mock_calls == [call("n2", report), call("n3", report)]
+
+
 def test_a_new_role_needs_a_step_at_once(node):
     node.engine.follow("n3")
     assert node.due_in_ms == 0

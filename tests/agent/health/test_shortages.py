@@ -167,6 +167,10 @@ def test_each_shortage_of_12_s_is_excused_if_the_check_passes_between_them(inter
         assert not rule.skips(began_s + 200, passed=True, shortage="")
 
 
+def test_the_excuse_is_no_longer_for_a_check_that_runs_rarely():
+    assert skipped_s(SkipRule("it", 0), NO_TASKS, range(100, 400, 15)) == [100, 115]
+
+
 def test_a_program_that_never_passes_is_not_excused_anew_by_a_run_that_could_begin():
     rule, skipped = SkipRule("it", 0), []
     for at_s in range(0, 200, 2):

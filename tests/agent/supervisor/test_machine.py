@@ -513,6 +513,21 @@ def test_after_a_taken_port_a_program_serves_only_once_it_outlasts_its_failed_st
     assert not harness.supervisor.not_serving
 
 
+def test_failed_starts_are_forgotten_once_the_program_has_run_for_long():
+    harness = primary(always=False, checks={"tcp": CheckRule()})
+    fail_starts(harness, 2, 4000)
+    pass_time(harness, 1000)
+    harness.do("started")
+    harness.do("checked", "tcp", True)
+    pass_time(harness, 60_000)
+    harness.do("demoted", FIRST)
+    harness.exit()
+    harness.do("promoted", SECOND)
+    harness.do("started")
+    harness.do("checked", "tcp", True)
+    assert harness.supervisor.serves(harness.now)
+
+
 @pytest.mark.parametrize(("restarts", "ran_ms"), [(0, 0), (3, 2000)])
 def test_a_single_exit_and_crashes_of_a_working_program_cause_a_step_down(restarts, ran_ms):
     harness = primary(always=False, restarts=restarts, checks={"tcp": CheckRule()})

@@ -90,6 +90,14 @@ def test_waiters_get_the_lock_in_arrival_order_in_the_entry_that_frees_it(slots)
         cluster.close(name)
 
 
+def test_the_first_waiter_keeps_its_turn_after_a_hold_although_its_heartbeat_is_late():
+    cluster = Locks(hold_ms=600)
+    cluster.wait("a", "b", "c")
+    cluster.advance_ms(900, alive="bc")
+    cluster.advance_ms(900, alive="c")
+    assert cluster.primary() == "b"
+
+
 def test_a_waiter_that_arrives_while_a_release_is_proposed_gets_the_lock_with_it():
     cluster = Locks()
     cluster.wait("a")

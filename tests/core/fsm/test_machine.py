@@ -209,6 +209,18 @@ def test_with_resume_a_member_gets_its_slots_back_with_a_new_term(cluster):
     assert cluster.term() > term
 
 
+@pytest.mark.parametrize("max_lag", [0, 10])
+def test_a_resumed_member_leaves_a_vacancy_only_if_its_progress_matters(cluster, max_lag):
+    cluster.create(resume=True, max_lag=max_lag)
+    cluster.join("a")
+    cluster.report("a", progress=5)
+    cluster.run_planner()
+    cluster.request(cluster.opening("a", resume=cluster.session("a").id))
+    cluster.advance_ms(1100)
+    expiry = next(one for one in cluster.log if isinstance(one, Transfer) and one.endings)
+    assert bool(expiry.grants) == (not max_lag)
+
+
 def test_a_session_id_is_never_taken_twice(pair):
     assert pair.request(pair.opening("c", id=pair.session("a").id)).error == "Conflict"
 

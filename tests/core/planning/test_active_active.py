@@ -56,6 +56,16 @@ def test_a_new_member_gets_its_share_with_the_least_movement(cluster):
     assert sum(old != new for old, new in zip(before, after, strict=True)) == 3
 
 
+def test_members_that_are_all_in_their_starting_grace_share_the_slots(cluster):
+    create_group(cluster, slots=4, members="a", start_grace_ms=60_000)
+    cluster.join("b")
+    cluster.run_planner()
+    slots = cluster.state.groups[cluster.group].slots
+    assert {slot.release.to for slot in slots if slot.release} == {"b"}
+    settle(cluster, "ab")
+    assert Counter(cluster.owners()) == {"a": 2, "b": 2}
+
+
 def test_weights_and_capacities_are_respected(cluster):
     cluster.create(slots=12)
     cluster.join("a", weight=200)

@@ -3,6 +3,7 @@
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import grpc
 import pytest
@@ -19,6 +20,7 @@ from coord.core.planning.ranking import FAILED, Report
 from coord.core.state import Cause
 from coord.errors import Conflict, InvalidArgument, OutcomeUnknown
 from coord.system import SystemClock
+from coord.wire.diagnostics import SYNCHRONOUS
 from tests.support.server.members import join, refusal
 
 BOTH = ("a", "b")
@@ -268,6 +270,17 @@ async def test_an_answer_counts_until_another_primary_opens(serving, tmp_path):
         await group.primary.open(0, group.term, "db", own, promotable=BOTH, writer="1")
         await env.admin.Switchover(admin_pb2.SwitchoverRequest(group="g", to="b"))
         assert (await tracker.promotion(own, group.term)).action is PromotionStep.WAIT
+
+
+async def test_a_standby_learns_the_synchronous_mode_that_its_primary_reports(serving, tmp_path):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start(names=("a", "b", "c"))
+        members = await group.client.members()
+        for member, mode in zip(members, ("strict", "off"), strict=False):
+            member.settings[SYNCHRONOUS] = mode
+        group.client.members = AsyncMock(return_value=members)
+        modes = [await group.client.synchronous_of(name) for name in "abcd"]
+        assert modes == ["strict", "off", "", ""]
 
 
 async def test_an_oversized_record_is_refused(serving):

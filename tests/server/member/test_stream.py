@@ -349,3 +349,14 @@ async def test_only_streams_that_wait_for_an_answer_are_checked(server, stream):
         await settle()
         assert ("waiting" in stream.kinds) == is_told
     assert not server.service.expects_waiting
+
+
+async def test_a_stream_that_ends_while_it_waits_for_an_answer_is_forgotten(server, stream):
+    await stream.send(open=OPEN)
+    beat = {"session_id": stream.responses[0].opened.session_id, "sequence": 1}
+    server.heartbeat = Mock()
+    await stream.send(beats={"beats": [beat], "accept_waiting": True})
+    assert server.service.expects_waiting
+    stream.task.cancel()
+    await asyncio.wait([stream.task])
+    assert not server.service.expects_waiting
