@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from coord.config import load as load_config
-from coord.config.load import read_text
+from coord.config.load import parse, read_text
 from coord.deployment import identities
 from coord.deployment.agent_file import AgentFile
 from coord.deployment.edits import Edits
@@ -15,6 +15,7 @@ from coord.deployment.layout import (
     AGENT_FILE,
     CERTS,
     CLUSTER_FILE,
+    DATABASES,
     DEPLOY_FILE,
     HOSTS,
     ROUTER_ENDPOINTS,
@@ -41,6 +42,20 @@ def service_folders(root: Path, name: str) -> dict[str, Path]:
     """By service, the host's own folders in a directory or in a removal's folder."""
     folders = (folder / HOSTS / name for folder in sorted(root.glob("services/*")))
     return {one.parent.parent.name: one for one in folders if (one / AGENT_FILE).exists()}
+
+
+def data_folders(directory: Path, kept: Path, name: str) -> list[str]:
+    """Where a removed host may have data, according to the folder that keeps its files."""
+    config = parse(read_text(kept / CLUSTER_FILE), Path("/etc/coord", CLUSTER_FILE))
+    folders = [config.storage.dir / name] * any(node.name == name for node in config.nodes)
+    for service, own in service_folders(kept, name).items():
+        paths = ServicePaths(service)
+        folders += map(Path, (paths.home, f"/var/lib/coord-agent/{service}"))
+        for path in filter(Path.exists, (directory / paths.source / AGENT_FILE, own / AGENT_FILE)):
+            file = tomllib.loads(read_text(path))
+            keys = (("agent", "state"), *((kind, "data") for kind in DATABASES))
+            folders += (Path(file[table][key]) for table, key in keys if key in file.get(table, {}))
+    return [str(one) for one in dict.fromkeys(folders) if not set(one.parents) & set(folders)]
 
 
 def deployed_identities(directory: Path, name: str) -> list[Identity]:

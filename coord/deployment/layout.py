@@ -7,7 +7,7 @@ from typing import Final
 CLUSTER_FILE: Final = "cluster.toml"
 DEPLOY_FILE: Final = "deploy.toml"
 REPLACING_FILE: Final = ".replacing"
-"""The file with the arguments of an unfinished `replace-host`."""
+"""Has a line with the arguments of each unfinished `replace-host`."""
 CERTS: Final = "certs"
 AGENT_FILE: Final = "agent.toml"
 REQUIREMENTS_FILE: Final = "requirements.txt"

@@ -1,6 +1,7 @@
 """Changes a cluster's directory for a new machine that takes the place of a lost host."""
 
 import re
+from pathlib import Path
 
 from coord.config import certs
 from coord.config import load as load_config
@@ -9,12 +10,30 @@ from coord.deployment import inventory
 from coord.deployment.agent_file import AgentFile
 from coord.deployment.database_tls import DatabaseTls
 from coord.deployment.directory import node_hosts
-from coord.deployment.edits import Edits
-from coord.deployment.layout import AGENT_FILE, CERTS, DEPLOY_FILE, ROUTER_KEYS
+from coord.deployment.edits import Edits, all_or_nothing
+from coord.deployment.layout import AGENT_FILE, CERTS, DEPLOY_FILE, REPLACING_FILE, ROUTER_KEYS
 from coord.deployment.model import Deployment, Host
 from coord.deployment.new_host import NewHost
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
+from coord.system.files import write_atomically
+
+
+def unfinished(directory: Path) -> dict[str, str]:
+    """The hosts whose replacement has begun, each with the new address that was given, if any."""
+    path = directory / REPLACING_FILE
+    lines = read_text(path).splitlines() if path.exists() else []
+    return {name: address for name, _, address in (line.partition(" ") for line in lines)}
+
+
+def record(directory: Path, hosts: dict[str, str]) -> None:
+    """Sets what `unfinished` returns. Raises ConfigError."""
+    path, text = directory / REPLACING_FILE, "".join(f"{n} {to}\n" for n, to in hosts.items())
+    with all_or_nothing():
+        if hosts:
+            write_atomically(path, text.encode(), mode=0o644, shared_directory=True)
+        else:
+            path.unlink(missing_ok=True)
 
 
 def move_host(edits: Edits, deployment: Deployment, old: Host, new: NewHost) -> None:

@@ -19,6 +19,7 @@ from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.rollout import databases, steps
+from coord.deployment.ssh import Connection, HostError
 from tests.support import pki
 from tests.support.databases.restore import LEAKED
 from tests.support.directories import BIN, coordctl, edit, released_directory, tolerate_delays
@@ -299,6 +300,37 @@ def test_passwords_change_and_a_backup_is_restored(site, monkeypatch):
     site.assert_replicates()
 
 
+@pytest.mark.parametrize("account", ["application", "agents"])
+def test_a_change_of_a_password_continues_after_each_interruption(site, monkeypatch, account):
+    site.deploy()
+    name = "password" if account == "agents" else "app-password"
+    old, seen, broken = site.secret(name), set(), set()
+
+    def break_after(method, is_change):
+        def call(connection, *arguments, real=getattr(Connection, method), **options):
+            result, step = real(connection, *arguments, **options), (method, site.secret(name))
+            if is_change(arguments) and step not in broken:
+                broken.add(step)
+                raise HostError("broken")
+            return result
+
+        monkeypatch.setattr(Connection, method, call)
+
+    break_after("call", lambda arguments: arguments[0] == "place")
+    break_after("stream", lambda arguments: arguments[0] == "sql")
+    line = f"service password orders {account}"
+    while "The new password is in" not in (output := site.run(line, None)):
+        assert output.splitlines()[-1] == f"next:  coordctl {line}"
+        assert "broken" in output
+        seen.update(site.secret(name).split())
+    assert seen - {old} == {site.secret(name)}
+    login = site.as_agent if account == "agents" else lambda password: {"password": password}
+    site.sql("SELECT 1", **login(site.secret(name)))
+    with pytest.raises(SQL_ERRORS, match=REFUSED_LOGIN):
+        site.sql("SELECT 1", **login(old))
+    site.assert_replicates()
+
+
 def test_a_lost_directory_is_recovered_with_a_new_ca(site):
     site.deploy()
     password, primary = site.secret(), site.run("role orders")
@@ -324,6 +356,22 @@ def test_a_lost_host_is_replaced_at_another_address(site):
     site.run("replace-host n2 127.0.0.4")
     assert "still runs" in site.run("replace-host n2 127.0.0.4", 1)
     assert not re.search(r"127\.0\.0\.2|member_lost", site.run("status -o json"))
+    site.assert_replicates()
+
+
+@POSTGRES
+def test_a_rebuilt_host_without_a_node_is_replaced_and_not_deployed(site):
+    site.deploy(one_node=True)
+    if site.run("role orders").strip() == "n2":
+        site.eventually("switchover orders")
+    site.run("uninstall --yes")
+    site.run("deploy")
+    before = site.secret("password")
+    site.hosts.close("n2")
+    site.hosts.add("n2", "127.0.0.2")
+    assert "coordctl replace-host n2" in site.run("deploy", 1)
+    site.eventually("replace-host n2")
+    assert before not in site.secret("password")
     site.assert_replicates()
 
 

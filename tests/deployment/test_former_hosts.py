@@ -10,7 +10,7 @@ import pytest
 from coord.config import load
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
-from coord.deployment.rollout import gate
+from coord.deployment.rollout import gate, session
 from coord.deployment.ssh import Connection, HostError
 from tests.support.directories import coordctl, edit, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
@@ -49,6 +49,14 @@ class Site:
         holder = address.read_text()
         address.unlink()
         return lambda: address.write_text(holder)
+
+    def lose(self, *names):
+        for name in names:
+            self.switch_off(name)
+        wait_for(lambda: "live" not in map(self.members().get, names), ignoring=AssertionError)
+
+    def rebuild(self, name):
+        self.hosts.add(f"new-{name}", f"127.0.0.{name[1]}")
 
     def assert_stays_out(self, machine, reason=REFUSED):
         log = self.hosts.path(machine, f"/run/units/{AGENT}.log")
@@ -102,6 +110,10 @@ def test_a_running_host_hands_over_and_leaves_despite_interruptions(site, monkey
     assert "switchover" in site.run("history job")
     assert not site.hosts.path(name, "/opt/coord").exists()
     assert "already removed" in site.run(f"remove-host {name} --yes")
+    (data := site.hosts.path(name, "/var/lib/coord-job/data")).touch()
+    output = site.run(f"remove-host {name} --yes --delete-data", 1)
+    assert f"/var/lib/coord/{name}, /var/lib/coord-job" in output
+    assert data.exists()
     assert site.run("deploy").endswith(") Nothing to change.")
 
 
@@ -136,6 +148,68 @@ def test_two_lost_hosts_of_five_leave_one_after_the_other(site):
     site.run("remove-host n4 --yes")
     assert site.members() == dict.fromkeys(("n1", "n2", "n3"), "live")
     assert site.run("deploy").endswith(") Nothing to change.")
+
+
+@pytest.mark.parametrize("site", [[*ADDRESSES, "127.0.0.4", "127.0.0.5"]], indirect=True)
+@pytest.mark.parametrize("other", ["does not answer", "has a new machine"])
+def test_two_lost_hosts_of_five_are_replaced_one_after_the_other(site, other):
+    site.lose("n4", "n5")
+    site.rebuild("n4")
+    if other == "has a new machine":
+        site.rebuild("n5")
+    assert f"n5 {other}" in site.run("replace-host n4")
+    if other == "does not answer":
+        site.rebuild("n5")
+    assert "next: coordctl replace-host n5" in site.run("deploy", 1)
+    assert not site.hosts.path("new-n5", "/var/lib/coord-deploy").exists()
+    site.run("replace-host n5")
+    assert {*site.members().values()} == {"live"}
+    assert site.run("deploy").endswith(") Nothing to change.")
+    for name in ("n4", "n5"):
+        site.hosts.systemctl(f"new-{name}", "stop", AGENT)
+        site.assert_stays_out(name)
+
+
+def test_a_new_machine_that_was_deployed_as_the_old_one_is_replaced(site, monkeypatch):
+    site.lose("n3")
+    site.rebuild("n3")
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(session, "refuse_rebuilt", lambda *_: None)
+        site.run("deploy --timeout 10s", 1)
+    assert "next: coordctl replace-host n3" in site.run("deploy", 1)
+    breaks = ["run systemctl stop", "run sh -c", "place", "run systemctl restart"]
+    call = Connection.call
+
+    def call_and_break(connection, *arguments, **options):
+        output = call(connection, *arguments, **options)
+        if breaks and " ".join(arguments).startswith(breaks[0]):
+            raise HostError(f"broken after {breaks.pop(0)}")
+        return output
+
+    monkeypatch.setattr(Connection, "call", call_and_break)
+    while breaks:
+        assert site.run("replace-host n3", 1).endswith("next: coordctl replace-host n3")
+    site.run("replace-host n3")
+    assert site.members()["n3"] == "live"
+    assert site.run("deploy").endswith(") Nothing to change.")
+
+
+def test_a_new_machine_is_deployed_once_its_node_is_replaced(site):
+    site.lose("n3")
+    site.run("node replace n3")
+    site.rebuild("n3")
+    site.run("deploy")
+    assert site.members()["n3"] == "live"
+
+
+def test_a_host_that_is_rebuilt_after_an_uninstall_is_replaced(site):
+    site.run("uninstall --yes")
+    site.rebuild("n3")
+    assert "first deploy the other hosts" in site.run("deploy", 1)
+    site.run("deploy --host n1 --host n2")
+    wait_for(lambda: site.members()["n3"] != "live")
+    site.run("replace-host n3")
+    assert {*site.members().values()} == {"live"}
 
 
 def test_a_replaced_machine_stays_out_while_its_successor_is_down(site):

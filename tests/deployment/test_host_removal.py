@@ -1,22 +1,27 @@
 """What the directory keeps of a host that has left, and when a host may not leave."""
 
+import json
 import shutil
 import tomllib
+from dataclasses import replace as with_fields
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
 
 from coord.config import load as load_config
+from coord.core.nodes import Node, NodeRole, Roster
 from coord.deployment import identities
 from coord.deployment.directory import load
 from coord.deployment.edits import all_or_nothing
-from coord.deployment.host_removal import remove_host_files
+from coord.deployment.host_removal import data_folders, remove_host_files
 from coord.deployment.plan import Action, HostPlan, Step
 from coord.deployment.removal import remove_service
+from coord.deployment.rollout import lost_hosts
 from coord.deployment.rollout.agents_password import lock_out
 from coord.deployment.rollout.gate import HealthGate, Status
 from coord.deployment.rollout.host_removal import HostRemoval
+from coord.deployment.rollout.lost_hosts import find_rebuilt
 from coord.deployment.rollout.session import _replace_revoked
 from coord.deployment.rollout.strays import left_rules, misplaced_members
 from coord.deployment.survey import Survey
@@ -215,7 +220,7 @@ def test_another_machine_at_the_hosts_address_is_left_alone(template, recorded):
     facts = {"host": {"origin": f'{{"host": "{recorded}"}}' * bool(recorded)}}
     site.survey = lambda hosts: (dict.fromkeys(hosts, Survey(facts)), [])
     removal = HostRemoval(site, "n3", {})
-    removal._connect(gate_with())
+    removal._connect()
     assert removal._survey is None
 
 
@@ -233,3 +238,59 @@ def test_no_password_changes_that_a_member_would_not_get(shop, obstacle):
     (warning,) = lock_out(site, gate, {("db", "n3")}, ["n3"])
     assert obstacle in warning
     assert (folder / "password").read_text() == before
+
+
+def test_the_data_of_a_removed_host_are_named_wherever_its_file_has_put_them(shop):
+    edit(shop / "services/db/hosts/n3/agent.toml", '"/var/lib/coord-db/data"', '"/srv/db"')
+    folders = data_folders(shop, remove(shop, "n3"), "n3")
+    assert {"/var/lib/coord/n3", "/var/lib/coord-db", "/srv/db"} <= set(folders)
+
+
+@pytest.mark.parametrize(
+    ("listed", "remembered", "own", "is_rebuilt"),
+    [
+        ({}, {"n3": "aa"}, None, True),
+        ({}, {"n3": "aa"}, "bb", True),
+        ({}, {"n3": "aa"}, "aa", False),  # It was uninstalled.
+        ({"role": NodeRole.LEARNER, "since": 1}, {"n3": "aa"}, None, False),
+        ({"role": NodeRole.OBSERVER, "since": 1}, {}, None, False),
+        ({"role": NodeRole.OBSERVER, "since": 1}, {"n3#1": "aa"}, None, True),
+        (None, {"n3": "aa"}, None, True),  # The cluster does not work.
+        (None, {}, None, False),
+    ],
+    ids=str,
+)
+def test_a_machine_is_new_if_it_lacks_the_data_that_its_node_has_run_with(
+    template, monkeypatch, listed, remembered, own, is_rebuilt
+):
+    def read(site, host, survey, name):
+        return {"incarnation": own} if host.name == "n3" else {"peers": remembered}
+
+    roster = Roster(nodes=() if listed is None else (Node(name="n3", **listed),))
+    monkeypatch.setattr(lost_hosts, "_read_roster", lambda _: roster)
+    monkeypatch.setattr(lost_hosts, "_read_node_file", read)
+    first, _, third = load(template).hosts
+    surveys = {first: Survey({"written": {"coordd@n1.service": "yes"}}), third: Survey({})}
+    gate = gate_with({"id": "n3", "state": "lost"}, nodes="leader follower unreachable")
+    assert find_rebuilt(None, surveys, gate) == [third] * is_rebuilt
+
+
+@pytest.mark.parametrize(
+    ("member", "placed", "facts", "is_rebuilt"),
+    [
+        ("n3", "n3", {}, True),
+        ("other", "n3", {}, False),  # It has never run.
+        ("n3", "other", {}, False),  # It was installed by hand, or left out of a restore.
+        ("n3", "n3", {"user": {"coord-db": "yes"}}, False),  # It was uninstalled.
+        ("n3", "n3", {"host": {"origin": "{}"}}, False),  # Its installation has begun.
+    ],
+    ids=str,
+)
+def test_a_machine_without_a_node_is_new_if_it_is_blank_and_its_member_has_run(
+    template, member, placed, facts, is_rebuilt
+):
+    first, _, third = (with_fields(one, units=one.units[1:]) for one in load(template).hosts)
+    origin = json.dumps({"inventory": f'[[service]]\nname = "db"\nhosts = ["{placed}"]'})
+    surveys = {first: Survey({"host": {"origin": origin}}), third: Survey(facts)}
+    gate = gate_with({"id": member, "state": "lost"})
+    assert find_rebuilt(None, surveys, gate) == [third] * is_rebuilt

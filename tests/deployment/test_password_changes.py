@@ -1,6 +1,7 @@
 """A change of a password, however it is interrupted, with a scripted server and scripted hosts."""
 
 import shutil
+from functools import cache
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -27,6 +28,7 @@ class Shop:
     def __init__(self, directory, kind, monkeypatch):
         self.directory, self.console = directory, CliConsole(None)
         self.statements, self.fails_at = [], 0
+        self.load = cache(lambda: load(directory))
         server = SimpleNamespace(kind=kind, name="db", execute=self.execute)
         for module in (databases, password_changes):
             monkeypatch.setattr(module, "open_database", lambda *_: server)
@@ -34,11 +36,9 @@ class Shop:
             monkeypatch.setattr(module, "deploy_hosts", lambda *_, **__: self.deploy())
         monkeypatch.setattr(databases, "plan_hosts", lambda *_: ({}, []))
         monkeypatch.setattr(agents_password.PasswordChange, "_survey", lambda _: [])
+        monkeypatch.setattr(databases, "_lost_hosts", lambda _: databases.LostHosts())
         monkeypatch.setattr(databases, "refuse_to_undo", Mock())
         self.gate = Mock(return_value=Mock(wait=lambda *_, **__: self.operate()))
-
-    def load(self):
-        return load(self.directory)
 
     def operate(self):
         self.fails_at -= 1

@@ -24,12 +24,12 @@ UNSET = {name: None for name in os.environ if name.startswith("COORD_")}
 
 
 def coordctl(directory, line, code=0, typed=None):
-    """Runs in this process, and returns the output."""
+    """Runs in this process, and returns the output. `code` None accepts any exit code."""
     with chdir(directory):
         result = CliRunner().invoke(
             cli, shlex.split(line), typed, env=UNSET, catch_exceptions=False
         )
-    assert result.exit_code == code, result.output
+    assert code in (None, result.exit_code), result.output
     return result.output
 
 

@@ -1,7 +1,6 @@
 """`coordctl replace-host`, `remove-host`, `recover` and `uninstall`: for deployed clusters."""
 
 import shlex
-from contextlib import closing
 from pathlib import Path
 
 import click
@@ -9,7 +8,12 @@ import click
 from coord.cli.commands.deploy import delete_data_option, hosts_option, wheels_option, yes_option
 from coord.cli.options import DIRECTORY, CliSettings, Command
 from coord.errors import ConfigError
-from coord.system import SystemRandomSource
+
+
+def _command_line(*words: str, wheels: Path | None) -> str:
+    """For the operator to repeat. It leaves out empty words."""
+    options = ("--wheels", str(wheels)) if wheels else ()
+    return shlex.join(["coordctl", *filter(None, words), *options])
 
 
 @click.command("replace-host", cls=Command)
@@ -22,65 +26,22 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
     Give ADDRESS if the new machine has another one. The command refuses while the old host's node
     or members still run, and if the new machine already has the node's files. The new machine's
     services get new certificates and access rules, and its databases a new password for their
-    agents, so the old machine can neither join nor replicate.
+    agents, so the old machine can neither join nor replicate. Other lost hosts are left out, so
+    replace one after another. After a failure, run it again to continue.
 
     \b
     Examples:
       coordctl replace-host n3
       coordctl replace-host n3 anna@10.0.0.4
     """
-    from coord.api.v1.admin_pb2 import AddNodeRequest, AddNodeResponse
     from coord.cli.site import open_site
-    from coord.config import load
-    from coord.deployment import identities
     from coord.deployment.changes import read_wheels
-    from coord.deployment.edits import all_or_nothing
-    from coord.deployment.layout import REPLACING_FILE
-    from coord.deployment.new_host import parse_host
-    from coord.deployment.replacement import move_host
-    from coord.deployment.rollout.agents_password import lock_out
-    from coord.deployment.rollout.session import deploy_hosts, plan_hosts
-    from coord.deployment.rollout.site import refuse, select_hosts
+    from coord.deployment.rollout import host_replacement
 
     site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
-    (old,) = select_hosts(deployment := site.load(), [name])
-    record, arguments = site.directory / REPLACING_FILE, f"{name} {address}\n"
-    continues = record.exists() and record.read_text() == arguments
-    with closing(site.gate()) as gate:
-        gate.begin(())
-        node = gate.node(name)
-        alive = [f"{name} still runs {one}; turn that machine off" for one in gate.running_on(old)]
-        refuse([] if continues else alive)
-        refuse([] if gate.status else [gate.why_unknown])
-        with all_or_nothing() as edits:
-            if address:
-                move_host(edits, deployment, old, parse_host(address, name))
-            surveys, changes = plan_hosts(site, (), {})
-            site.refuse_if_outdated(surveys)
-            if is_new := any(host.name == name and host.plan.new_node for host in changes):
-                refuse(alive)
-            elif node and not continues:
-                refuse(
-                    [f"{name} already has a node's files; to go on with it, run: coordctl deploy"]
-                )
-            is_blank = not any(
-                surveys[one].facts.get("file") for one in surveys if one.name == name
-            )
-            own = [one for one in identities.in_use(site.directory) if one.host == name]
-            revokes = is_blank or not continues
-            notes = identities.replace_identities(edits, site.directory, own if revokes else ())
-            record.write_text(arguments)
-        if revokes:  # Before the successor has the old machine's names in the databases.
-            gate.nodes.discard(name)
-            notes += lock_out(site, gate, {(u.group, u.member) for u in old.units}, [name])
-        if node and is_new:
-            new = load(deployment.config_path).node(name)
-            request = AddNodeRequest(
-                name=name, replace=True, peer=new.peer, api=new.api, http=new.http
-            )
-            request.request_id = SystemRandomSource().token(12).hex()
-            gate.client().call(request, AddNodeResponse)
-    deploy_hosts(site, wheels=dependencies)
+    command = _command_line("replace-host", name, address, wheels=wheels)
+    with site.console.progress_only():
+        notes = host_replacement.replace_host(site, name, address, dependencies, command)
     lines = [
         *(f"warning: {one}" for one in notes),
         f"Replaced {name}. Do not start the old machine again.",
@@ -117,11 +78,14 @@ def remove_host(
     from coord.cli.site import open_site
     from coord.deployment.changes import read_wheels
     from coord.deployment.rollout.host_removal import HostRemoval
+    from coord.deployment.rollout.site import continued_by
 
     site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
-    with site.console.progress_only():
+    options = ("--dry-run" * dry_run, "--delete-data" * delete_data, "--yes" * yes)
+    command = _command_line("remove-host", name, *options, wheels=wheels)
+    with site.console.progress_only(), continued_by(site, command):
         removal = HostRemoval(site, name, dependencies)
-        result = removal.run(dry_run=dry_run, delete_data=delete_data, yes=yes)
+        result = removal.run(command, dry_run=dry_run, delete_data=delete_data, yes=yes)
     lines = result.pop("lines")
     settings.show_result(result, lines)
 

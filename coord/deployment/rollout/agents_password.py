@@ -54,23 +54,30 @@ def change_agents_password(site: Site, service: str) -> bool:
 
 
 def lock_out(
-    site: Site, gate: HealthGate, lost: Collection[MemberName], absent: Collection[str] = ()
+    site: Site,
+    gate: HealthGate,
+    lost: Collection[MemberName],
+    absent: Collection[str] = (),
+    silent: Collection[str] = (),
 ) -> list[str]:
     """Changes the password of each database that has one of these members, whose machines are
-    lost. The hosts in `absent` do not get it. Returns warnings."""
+    lost. The hosts in `absent` do not get it. Those of them that are only `silent` may return, and
+    then need the old one to log in to their own servers. Returns warnings."""
     warnings = []
     for service in databases_of(site, lost):
-        agents = {h: u for h, u in database_agents(site, service).items() if h.name not in absent}
+        listed = database_agents(site, service)
+        agents = {host: unit for host, unit in listed.items() if host.name not in absent}
+        awaited = [host.name for host in listed if host.name in silent]
         change = PasswordChange(site, gate, service, agents)
         gate.wait()
-        known = {*lost, *((service, unit.member) for unit in agents.values())}
+        known = {*lost, *((service, unit.member) for unit in listed.values())}
         others = [one.id for one in gate.group(service).members if (service, one.id) not in known]
         if problem := change.why_ineffective(others):
             warnings.append(
                 f"a lost machine can still confirm commits of {service}, because {problem}; keep "
                 f"it off until you have changed the password with which the standbys replicate"
             )
-        elif warning := _change_without_waiting(site, gate, service, change):
+        elif warning := _change_without_waiting(site, gate, service, change, awaited):
             warnings.append(warning)
     return warnings
 
@@ -82,13 +89,17 @@ def databases_of(site: Site, members: Collection[MemberName]) -> list[str]:
 
 
 def _change_without_waiting(
-    site: Site, gate: HealthGate, service: str, change: "PasswordChange"
+    site: Site, gate: HealthGate, service: str, change: "PasswordChange", awaited: list[str]
 ) -> str:
     """A database may need the lost host's successor before it can finish. Returns a warning."""
     remedy = change.file.command
     for is_earlier in [True] * change.is_unfinished + [False]:
         change.begin()
+        if awaited and not is_earlier:
+            break  # The next change or replacement takes the last step.
         try:
+            if awaited:
+                raise NotHealthy(f"{awaited[0]} does not answer")
             change.finish(FINISH_S * gate.timeout_factor)
         except NotHealthy as error:
             if is_earlier:  # The lost machine may have its new password too.

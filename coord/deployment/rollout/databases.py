@@ -19,6 +19,7 @@ from coord.deployment.model import File, Host, Unit
 from coord.deployment.password_file import PasswordFile, ignore_secrets
 from coord.deployment.rollout.database_access import database_agents, open_database
 from coord.deployment.rollout.gate import NotHealthy
+from coord.deployment.rollout.lost_hosts import LostHosts, find_lost
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
 from coord.deployment.rollout.site import Site, continued_by, refuse
 from coord.deployment.service_texts import scram_secret
@@ -122,20 +123,30 @@ def change_application_password(site: Site, service: str) -> bool:
     database_agents(site, service)
     file = PasswordFile(site.directory, service, "application")
     with continued_by(site, file.command):
-        if not (continues := _is_unfinished(site, file)):
+        lost = _lost_hosts(site) if file.chosen or file.is_deploying else LostHosts()
+        if not (continues := _is_unfinished(site, file, lost.others(site))):
             deploy_hosts(site, yes=file.has_new_password)
             file.end_change()
         with continued_by(site, file.command, has_begun=True):
             _set_application_password(site, file)
-            deploy_hosts(site, yes=True)  # A program that is not restarted could no longer log in.
+            # A program that is not restarted could no longer log in.
+            deploy_hosts(site, lost.others(site), yes=True)
+            if lost.names:
+                raise HostError("\n  ".join(lost.describe()))
     return not continues
 
 
-def _is_unfinished(site: Site, file: PasswordFile) -> bool:
+def _lost_hosts(site: Site) -> LostHosts:
+    with closing(site.gate()) as gate:
+        gate.begin(())
+        return find_lost(site, gate, list(site.load().hosts)) if gate.status else LostHosts()
+
+
+def _is_unfinished(site: Site, file: PasswordFile, hosts: tuple[str, ...]) -> bool:
     """If so, services may be unable to log in, and no deployment may wait for them."""
     if not (file.chosen or file.is_deploying):
         return False
-    surveys, changes = plan_hosts(site, (), {})
+    surveys, changes = plan_hosts(site, hosts, {})
     refuse_to_undo(site, surveys, changes)
     if file.chosen == file.read():  # Only the hosts tell whether an earlier release has finished.
         steps = (step for host in changes for step in host.plan.steps)

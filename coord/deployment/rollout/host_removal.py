@@ -19,7 +19,7 @@ from coord.deployment.agent_file import AgentFile
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.layout import AGENT_FILE, DATABASES, DEPLOY_FILE
 from coord.deployment.model import Host, Unit
-from coord.deployment.plan import check_cluster, parse_cluster
+from coord.deployment.plan import check_cluster
 from coord.deployment.ports import OPEN
 from coord.deployment.recovery import recorded_name
 from coord.deployment.removal import UNDEPLOYED
@@ -27,22 +27,16 @@ from coord.deployment.rollout import removal
 from coord.deployment.rollout.agents_password import databases_of, lock_out
 from coord.deployment.rollout.former_members import why_data_needed
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
+from coord.deployment.rollout.lost_hosts import LostHosts, find_lost, move_node_data_aside
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
-from coord.deployment.rollout.site import Site, refuse, select_hosts
+from coord.deployment.rollout.site import Site, continued_by, refuse, select_hosts
 from coord.deployment.survey import CLUSTER_FILE, MemberName, Survey
-from coord.engine.bootstrap import REPLACED_PREFIX
 from coord.errors import CoordError, NotFound, Rejected
 from coord.net.addresses import split_address
 from coord.system import SystemRandomSource
 
 SETTLE_S = 10.0
 """How long the checks may take to pass, as they do just after a failure or a switchover."""
-_MOVE_ASIDE = f"""cd "$0" 2>/dev/null && [ -e identity ] || exit 0
-aside=$(mktemp -d {REPLACED_PREFIX}XXXX)
-find . -mindepth 1 -maxdepth 1 ! -name '{REPLACED_PREFIX}*' ! -name identity ! -name lost+found \\
-  -exec mv -t "$aside" {{}} + && mv identity "$aside"
-"""
-"""A removed node's data never start again, and would keep a new node of that name from starting."""
 
 
 class HostRemoval:
@@ -74,18 +68,23 @@ class HostRemoval:
         self._members -= {(u.group, u.member) for host in self._others for u in host.units}
         self._survey: Survey | None = None
         """None while the host does not answer."""
-        self._silent: list[Host] = []
-        """The other hosts that do not answer."""
+        self._answers = False
+        """Whether any machine answers at its address."""
+        self._lost = LostHosts()
+        """Of the other hosts."""
 
-    def run(self, *, dry_run: bool, delete_data: bool, yes: bool) -> dict[str, Any]:
-        """Returns the plan and the result's lines, for JSON."""
+    def run(self, command: str, *, dry_run: bool, delete_data: bool, yes: bool) -> dict[str, Any]:
+        """Returns the plan and the result's lines, for JSON. `command` repeats this run."""
         site, name = self._site, self._name
         with closing(site.gate(self._config.timing.timeout_factor)) as gate:
             gate.begin((u.group, u.member) for host in self._others for u in host.units if u.member)
             refuse([] if gate.status else [gate.why_unknown])
             gate.nodes.discard(name)
-            self._connect(gate)
+            self._connect()
+            self._lost = find_lost(site, gate, self._others)
             if not self._deploys and self._survey is None:
+                if delete_data and (left := self._left_data()):
+                    raise CoordError(f"{name} is already removed, and nothing was deleted: {left}")
                 lines = [f"Nothing to change: {name} is already removed."]
                 return {"host": name, "dry_run": dry_run, "changed": False, "lines": lines}
             self._check(gate)
@@ -97,20 +96,17 @@ class HostRemoval:
             if not yes:
                 is_off = "" if self._survey else " Its machine must be switched off."
                 self._console.confirm(f"Remove {name}?{is_off}")
-            try:
-                with self._console.warn_if_stopped(removal.STOPPED):
-                    lines = self._carry_out(gate, delete_data=delete_data, yes=yes)
-            except CoordError as error:  # Other codes promise that nothing has changed.
-                raise CoordError(error.message.removeprefix("nothing was changed, ")) from None
+            with continued_by(site, command, has_begun=True):
+                lines = self._carry_out(gate, delete_data=delete_data, yes=yes)
         return result | {"lines": lines}
 
     # ---- before the confirmation ----
 
-    def _connect(self, gate: HealthGate) -> None:
+    def _connect(self) -> None:
         site, host = self._site, self._host
         if host and all(host.ssh != other.ssh for other in self._others):
             surveys, problems = site.survey([host])
-            survey = surveys.get(host)
+            survey, self._answers = surveys.get(host), host in surveys
             for problem in problems:
                 self._console.say(problem, err=True)
             # The address may belong to a blank machine or to another's by now.
@@ -119,11 +115,6 @@ class HostRemoval:
                 is_installed = any(survey.get("written", unit.name) for unit in host.units)
                 if recorded == self._name or (is_installed and not recorded):
                     self._survey = survey
-        surveys, problems = site.survey(self._others)
-        self._silent = [other for other in self._others if other not in surveys]
-        if any(any(gate.running_on(other)) for other in self._silent):
-            refuse(problems)
-        site.refuse_if_outdated(surveys)
 
     def _check(self, gate: HealthGate) -> None:
         refuse(list(self._lasting_problems(gate)))
@@ -185,7 +176,7 @@ class HostRemoval:
             if not (unit.data and gate.member((unit.group, unit.member)).state):
                 continue
             words = (unit.group, *map(str, split_address(unit.address)))
-            hosts = (host for host in self._others if host not in self._silent)
+            hosts = (host for host in self._others if host.name not in self._lost.names)
             results = (self._site.connect(host).call("try_ports", *words) for host in hosts)
             if any(result.split() == [unit.group, OPEN] for result in results):
                 yield (
@@ -229,9 +220,10 @@ class HostRemoval:
         cluster += [f"revoke the access rule {identity}" for identity in self._rules]
         cluster += [f"take {name} out of the directory, and deploy that"] * self._deploys
         others = [
-            f"{host.name} does not answer, and keeps the old access rules until you deploy it"
-            for host in self._silent
+            f"{host} does not answer, and keeps the old access rules until you deploy it"
+            for host in self._lost.silent
         ]
+        others += LostHosts(rebuilt=self._lost.rebuilt).describe()
         others += [
             f'with synchronous = "strict", {group} commits only while both of its other members run'
             for group, _ in sorted(self._members)
@@ -247,8 +239,8 @@ class HostRemoval:
     def _carry_out(self, gate: HealthGate, *, delete_data: bool, yes: bool) -> list[str]:
         site, name, lines = self._site, self._name, []
         self._stop_services(gate)
-        absent = [name, *(host.name for host in self._silent)]
-        warnings = lock_out(site, gate, self._lost_members(), absent)
+        absent = [name, *self._lost.names]
+        warnings = lock_out(site, gate, self._lost_members(), absent, self._lost.silent)
         self._remove_members(gate)
         if gate.look() and gate.node(name):
             gate.wait(lambda: [_why_node_needed(gate, name)])
@@ -263,6 +255,8 @@ class HostRemoval:
             with all_or_nothing() as edits:
                 self._kept = host_removal.remove_host_files(edits, self._deployment, name)
         assert self._kept is not None
+        if delete_data and (left := self._left_data()):
+            warnings.append(left)
         if self._deploys:
             deploy_hosts(site, self._reached(), self._wheels, yes=yes)
             self._remove_members(gate)  # A lost host may have returned before it lost its rules.
@@ -310,8 +304,8 @@ class HostRemoval:
         units = removal.placed_units(surveys)
         nodes = [one for one in units if one[1].kind == "node"]
         removal.stop_units(self._site, surveys, nodes, gate)
-        if nodes and (installed := parse_cluster(survey.get("text", CLUSTER_FILE))):
-            connection.call("run", "sh", "-c", _MOVE_ASIDE, str(installed.storage.dir / host.name))
+        if nodes and survey.get("text", CLUSTER_FILE):
+            move_node_data_aside(self._site, host, survey)
         lines = removal.forget_units(self._site, surveys, units, gate, delete_data=delete_data)
         if not self._foreign_units():
             connection.call("uninstall")
@@ -321,8 +315,19 @@ class HostRemoval:
 
     def _reached(self) -> tuple[str, ...]:
         """The hosts to deploy. Empty: all."""
-        names = tuple(host.name for host in self._others if host not in self._silent)
-        return names if self._silent else ()
+        return tuple(name for name in self._lost.others(self._site) if name != self._name)
+
+    def _left_data(self) -> str:
+        """Names the data that the command could not delete. Empty if none are left."""
+        assert self._kept is not None
+        folders = host_removal.data_folders(self._site.directory, self._kept, self._name)
+        if not (self._host and self._answers):
+            return f"its machine cannot be reached, and may keep data in {', '.join(folders)}"
+        found = ", ".join(removal.with_files(self._site, self._host, folders))
+        return found and (
+            f"{self._host.ssh} still has {found}. Nothing there shows any more that these belong "
+            f"to {self._name}, so check that, and delete them by hand"
+        )
 
     def _lost_members(self) -> set[MemberName]:
         """Those that cannot be stopped, until the directory records that they are dealt with."""

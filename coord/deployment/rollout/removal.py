@@ -86,7 +86,7 @@ def _kept_data(site: Site, host: Host, name: str, kept: Path) -> Iterator[str]:
         file = AgentFile(kept / paths.source, host.name).values
         folders += [file[kind].get("data", "") for kind in DATABASES if kind in file]
         folders.append(file.get("agent", {}).get("state", ""))
-    if found := _with_files(site, host, folders):
+    if found := with_files(site, host, folders):
         yield (
             f"{host.name}: {name} was already removed without its data; delete them there by "
             f"hand: {', '.join(found)}"
@@ -102,12 +102,12 @@ def _refuse_if_uninstalled(site: Site, surveys: dict[Host, Survey]) -> None:
             f"or delete {folder} there by hand"
             for host, survey in surveys.items()
             if not survey.get("text", CLUSTER_FILE) and any(u.kind == "node" for u in host.units)
-            for folder in _with_files(site, host, [str(storage / host.name)])
+            for folder in with_files(site, host, [str(storage / host.name)])
         ]
     )
 
 
-def _with_files(site: Site, host: Host, folders: list[str]) -> list[str]:
+def with_files(site: Site, host: Host, folders: list[str]) -> list[str]:
     script = (
         'for one; do [ -z "$(find -H "$one" -xdev -type f -print -quit)" ] || echo "$one"; done'
     )

@@ -21,6 +21,7 @@ from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
 from coord.deployment.rollout.last_primary import check_data, first_members, forget_started
+from coord.deployment.rollout.lost_hosts import find_rebuilt, has_node_data, refuse_rebuilt
 from coord.deployment.rollout.password_changes import PasswordChanges
 from coord.deployment.rollout.site import DEPLOY, LEAVE_OUT, Site, refuse, select_hosts
 from coord.deployment.rollout.steps import Rollout
@@ -42,8 +43,10 @@ def deploy_hosts(
     dry_run: bool = False,
     yes: bool = False,
     force: bool = False,
+    replaced: str = "",
 ) -> dict[str, Any]:
-    """Returns the plan, for JSON. Without `names`, it deploys all hosts."""
+    """Returns the plan, for JSON. Without `names`, it deploys all hosts. `replaced` is the host
+    whose new machine `replace-host` is installing."""
     console, path = site.console, site.directory / CLUSTER_FILE
     config = load(path)
     refuse_during_restore(site.directory, config.cluster.id)
@@ -79,7 +82,9 @@ def deploy_hosts(
         new = sum(s.unit.kind == "node" and not s.running for s in steps) == len(config.nodes)
         if not new:
             gate.begin(name for step in steps for name in step.members)
-            _refuse_partial_installation(changes, gate)
+        refuse_rebuilt([h for h in find_rebuilt(site, surveys, gate) if h.name != replaced], gate)
+        if not new:
+            _refuse_partial_installation(site, surveys, changes, gate)
         refuse(list(check_data(deployment := site.load(), surveys, gate)))
         notes += left_rules(deployment, load(path), surveys, gate)
         passwords = PasswordChanges(
@@ -137,6 +142,7 @@ def deploy_hosts(
             forget_started(site.directory, gate)
         if not (dry_run or names):
             end_restore(site.directory)
+        if not (dry_run or names or replaced):
             with suppress(OSError):
                 (site.directory / REPLACING_FILE).unlink()
         result = "The hosts match the directory." if needed else "Nothing to change."
@@ -262,10 +268,13 @@ def _describe_proposal(timing: Proposal) -> str:
     )
 
 
-def _refuse_partial_installation(changes: list[HostChanges], gate: HealthGate) -> None:
+def _refuse_partial_installation(
+    site: Site, surveys: dict[Host, Survey], changes: list[HostChanges], gate: HealthGate
+) -> None:
     """For a deployment that leaves out a node, or finds one running."""
     plans = [host.plan for host in changes if any(u.kind == "node" for u in host.plan.host.units)]
-    if plans and all(plan.new_node for plan in plans) and not gate.any_node_answers():
+    is_new = (p.new_node and not has_node_data(site, p.host, surveys[p.host]) for p in plans)
+    if plans and all(is_new) and not gate.any_node_answers():
         raise HostError(
             "nothing was changed, because no node answers, and a new cluster starts only when all "
             "of its nodes run",

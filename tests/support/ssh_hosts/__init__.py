@@ -42,7 +42,7 @@ def separate(directory, first_port):
     for path in directory.rglob("*.toml"):
         text = re.sub(
             r"(127\.0\.0\.(\d)):7(\d)01",
-            lambda found: f"{found[1]}:{first_port + 3 * int(found[3]) + int(found[2])}",
+            lambda found: f"{found[1]}:{first_port + 5 * int(found[3]) + int(found[2])}",
             path.read_text(),
         )
         own = rf'\1/{path.parent.name}-{first_port}"'
