@@ -35,7 +35,7 @@ SOURCES = (
     "coord/agent/databases/replication",
     "coord/agent/databases/*/start/rules.py",
     "coord/agent/databases/*/synchronous",
-    "coord/agent/databases/mysql/server/relay_logs.py",
+    *_modules("agent/databases/mysql/server", "log_events relay_log_damage relay_logs"),
     "coord/agent/databases/postgres/archive/names.py",
     *_modules("agent/databases/postgres/replication", "eligibility silent_clients"),
     "coord/agent/databases/sessions/cancelled_commits.py",

@@ -136,7 +136,7 @@ def test_the_replay_covers_a_transaction_only_with_its_last_event(
 ):
     begin = event(162, struct.pack("<QIB", 4, 0, flags))
     index = write(LOG + begin + event(kind, b"db\0" + statement))
-    found = unapplied(index, "relay.000001", 4, "0-1-1")
+    found = unapplied(index.parent, index, "relay.000001", 4, "0-1-1")
     assert found == ("relay.000001", SECOND, "0-1-4" if is_complete else "0-1-3", {1})
 
 
@@ -150,12 +150,14 @@ def test_a_commit_without_a_checksum_ends_a_transaction(write):
 
 def test_the_replay_begins_in_the_file_of_its_position(write):
     index = write(None, LOG)
-    assert unapplied(index, "relay.000002", SECOND, "0-1-1")[:2] == ("relay.000002", SECOND)
+    found = unapplied(index.parent, index, "relay.000002", SECOND, "0-1-1")
+    assert found[:2] == ("relay.000002", SECOND)
 
 
 def test_the_replay_skips_the_rest_of_a_transaction_that_began_before_its_position(write):
     commit = SECOND - len(event(16, b"x" * 8))
-    assert unapplied(write(LOG), "relay.000001", commit, "0-1-1").offset == SECOND
+    index = write(LOG)
+    assert unapplied(index.parent, index, "relay.000001", commit, "0-1-1").offset == SECOND
 
 
 def test_an_encrypted_log_is_not_taken_for_an_empty_one(write):

@@ -12,6 +12,7 @@ import pytest
 from coord.agent.databases.postgres.replication import silent_clients
 from coord.agent.databases.postgres.replication.silent_clients import Sender, Silence, SilentClients
 from coord.agent.databases.sessions.socket_queues import Flow, tcp_flows, unix_queued
+from coord.agent.databases.storage.data_directory import POSTGRES
 from coord.errors import StorageError
 from tools.polling import eventually, wait_for
 
@@ -29,7 +30,7 @@ def test_a_client_with_nothing_to_answer_has_time_from_the_checkpoint_on():
 
 
 def test_the_earlier_work_of_an_idle_sender_is_not_taken_for_polling():
-    assert silent_at(lambda _: Sender(Flow(), cpu_ms=60_000)) is None
+    assert silent_at(lambda _: Sender(Flow(), segments_read=500)) is None
 
 
 def test_a_client_is_awaited_for_as_long_as_it_reads_or_answers():
@@ -96,10 +97,15 @@ def senders():
         yield found, listener.getsockname()[1]
 
 
-async def test_a_shutdown_ends_only_the_senders_that_it_waits_for_in_vain(senders, monkeypatch):
+async def test_a_shutdown_ends_only_the_senders_that_it_waits_for_in_vain(
+    senders, monkeypatch, tmp_path
+):
     found, port = senders
     names = {pid: name for name, (pid, _) in found.items()}
-    server, status, signalled = Mock(settings=Mock(port=port)), Mock(return_value="ready"), []
+    server = Mock(settings=Mock(port=port), data=tmp_path)
+    status, signalled = Mock(return_value="ready"), []
+    (tmp_path / POSTGRES.marker).parent.mkdir(exist_ok=True)
+    (tmp_path / POSTGRES.marker).touch()
     control = Mock(is_shut_down=False)
     server.require_control.side_effect = chain([StorageError("torn read")], repeat(control))
     monkeypatch.setattr(silent_clients, "POLL_S", 0.001)
