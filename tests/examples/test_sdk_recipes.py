@@ -111,6 +111,7 @@ def start_gunicorn(programs, config, port, *arguments):
 def test_every_recipe_is_tested():
     assert len(RECIPES) == PAGE.count("```python")
     source = Path(__file__).read_text()
+    source += (Path(__file__).parents[1] / "testing/test_cluster.py").read_text()
     assert [name for name in RECIPES if name not in source] == []
 
 
