@@ -6,10 +6,12 @@ import shutil
 import socket
 import tempfile
 import zipfile
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+import coord
 from tests.support.java.build import maven
 from tests.support.java.processes import (
     GROUP,
@@ -79,6 +81,26 @@ async def test_no_command_outlives_a_hook_that_gives_up(tmp_path, stack, start, 
     async with asyncio.timeout(60):  # The output ends only when the descendants have.
         assert b"went on" not in await process.stdout.read()
     assert await process.wait() == TERMINATED
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("caller", ["main", "job"])
+async def test_no_command_outlives_a_close_that_gives_up(tmp_path, stack, start, jars, caller):
+    cluster = await one_node(stack, tmp_path, SHORT_LEASE)
+    process = await start(cluster, "-cp", f"{jars}/*", f"{PROGRAMS}.ExitsBesideACommand", caller)
+    while not (line := await process.stdout.readline()).startswith(b"working in"):
+        assert line
+    command = int(line.split()[-1])
+    assert runs(command)
+    process.stdin.write(b"1")
+    async with coord.lock("payments", endpoints=cluster.endpoints, timeout_ms=90_000):
+        assert not runs(command)
+
+
+def runs(pid):
+    with suppress(FileNotFoundError, ProcessLookupError):
+        return bool(Path(f"/proc/{pid}/cmdline").read_bytes())  # That of a zombie is empty.
+    return False
 
 
 @pytest.fixture

@@ -287,9 +287,16 @@ final class Session {
     workOver.complete(null);
   }
 
-  /** Waits until {@link #left} is complete, unless work is exiting. */
+  /**
+   * Waits until {@link #left} is complete, unless work is exiting. Any other work that still runs
+   * then ends with the process, which its commands must not outlive.
+   */
   void awaitWork() {
     Wait.join(workOver);
+    if (!left.isDone()
+        && workers().stream().anyMatch(one -> !one.returned && !Shutdown.exits(one.thread))) {
+      Exit.killDescendants();
+    }
   }
 
   /** Waits for the nodes' confirmation, so that the caller's next use finds the lock free. */
