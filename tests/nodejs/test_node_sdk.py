@@ -443,7 +443,8 @@ async def test_synchronous_work_and_a_full_thread_pool_keep_a_lock(
 async def test_waiters_with_a_blocked_event_loop_give_the_lock_up(one_node, stack, start):
     cluster = await one_node(LONG_LEASE + GROUP + 'release_timeout = "1s"\n')
     program = """
-        const calls = Array.from({ length: 40 }, () => client.withLock(lock, () => say('it ran')))
+        const timed = { ...lock, timeoutMs: 90_000 }
+        const calls = Array.from({ length: 40 }, () => client.withLock(timed, () => say('it ran')))
         say('blocked')
         blockUntilInput()
         const codes = (await Promise.allSettled(calls)).map(({ reason }) => reason?.code)
@@ -460,6 +461,21 @@ async def test_waiters_with_a_blocked_event_loop_give_the_lock_up(one_node, stac
         process.stdin.close()
         await until_printed(process, "results: UNAVAILABLE only")
     await until_printed(process, "result: in time")
+
+
+@pytest.mark.extended
+async def test_a_waiter_without_a_timeout_outlasts_a_blocked_event_loop(one_node, start):
+    cluster = await one_node(LONG_LEASE + GROUP + 'release_timeout = "1s"\n')
+    program = """
+        const call = client.withLock(lock, () => 'it ran')
+        const other = { name: 'other', create: true }
+        await client.withLock(other, () => (say('busy'), execSync('sleep 4')))
+        await report(call)
+    """
+    async with coord.lock("payments", endpoints=cluster.endpoints):
+        process = await start(cluster, program)
+        await until_printed(process, "busy")
+    await until_printed(process, "result: it ran")
 
 
 @pytest.mark.extended

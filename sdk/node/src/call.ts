@@ -73,6 +73,11 @@ export class Call<T> {
     return outcome.value
   }
 
+  /** Once a lock's call has ended: it was granted, but a blocked event loop did not begin the job. */
+  get wasWithdrawn(): boolean {
+    return this.granted && !this.outcome && !this.cancelled.signal.aborted
+  }
+
   private result(failure: CoordError | undefined): Outcome<T | undefined> {
     const { outcome, signal } = this
     const { aborted, reason } = this.cancelled.signal as { aborted: boolean; reason: unknown }

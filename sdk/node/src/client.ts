@@ -98,7 +98,13 @@ export class Client {
     this.#checkCall(work, lock.signal)
     lock.signal?.throwIfAborted()
     const call = new Call(this.#owner, request, work, lock.signal, key(request.open.group))
-    return (await this.#track(call)) as T
+    try {
+      return (await this.#track(call)) as T
+    } catch (error) {
+      const hasLimit = request.open.lock !== 'LOCK_MODE_WAIT' || request.timeoutMs !== undefined
+      if (hasLimit || !call.wasWithdrawn) throw error
+      return this.withLock(lock, work) // The event loop runs again.
+    }
   }
 
   /**
