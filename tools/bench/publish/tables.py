@@ -191,6 +191,11 @@ def keep_newest(releases: Result) -> dict[str, Any]:
     return dict(list(releases.items())[-1:])
 
 
+def as_result(releases: Result) -> dict[str, Any]:
+    """The newest release as a table's only column. The line below the table names the release."""
+    return {"result": list(releases.values())[-1]} if releases else {}
+
+
 def get_costs(records: Records) -> dict[str, Result]:
     return {case: keep_newest(releases) for case, releases in get(records, "cost").items()}
 
@@ -205,12 +210,12 @@ def format_starved(records: Records) -> str:
 
 
 def format_quotas(records: Records) -> str:
-    newest = keep_newest(get(records, "starved", "releases"))
+    newest = as_result(get(records, "starved", "releases"))
     return starved.format_quotas({"releases": newest}) if newest else f"Quotas: {MISSING}."
 
 
 def format_compare(records: Records) -> str:
-    newest = keep_newest(get(records, "compare"))
+    newest = as_result(get(records, "compare"))
     table = compare.format_table(newest) if newest else f"Default lease: {MISSING}."
     return table.replace("**", "")  # A single column has no best value.
 
