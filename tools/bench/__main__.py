@@ -148,7 +148,7 @@ def main() -> None:
         metavar="PARTS",
         help="the parts of `all` to run, separated by commas; `none` only installs and renders. "
         "For `recovery`: the faults, as named in its JSON, and `stalled`. "
-        "For `cost`: numbers of members, and `postgres`. "
+        "For `cost`: numbers of members, `postgres` and `hosts`. "
         "For `compare`: `times` or `reactions`. "
         "For `starved`: quotas in %% of a core. "
         "For `availability`: its systems and events. "

@@ -44,6 +44,7 @@ def unpack_releases(commit: str) -> Iterator[list[Release]]:
             "--release takes a commit of this repository, which a shallow clone may lack"
         )
     with TemporaryDirectory(prefix="coord-release-") as folder:
+        os.chmod(folder, 0o755)  # Whole hosts run their programs as other users.
         subprocess.run(("tar", "-xC", folder), input=archive.stdout, check=True)
         subprocess.run((sys.executable, "-m", "compileall", "-q", folder), check=True)
         version = _read_version(Path(folder))

@@ -120,6 +120,10 @@ class Host:
         self.run("sh", "-c", 'id "$0" || useradd --system --user-group "$0"', user)
         self.run("install", "-d", "-m", "700", "-o", user, "-g", user, *folders)
 
+    def list_pids(self) -> list[int]:
+        found = subprocess.check_output(("pgrep", "--ns", str(self._pid), "--nslist", "pid"))
+        return [int(pid) for pid in found.split()]
+
     def _as(self, user: str) -> tuple[str, ...]:
         return (*self._enter, "setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups")
 

@@ -1,10 +1,11 @@
 """Installs each of the compared systems on the hosts."""
 
 import json
+import os
 import shlex
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -28,6 +29,9 @@ from tools.harness.servers import GROUP, bin_dir
 from tools.polling import wait_for
 
 PROGRAMS = Path(sys.executable).parent
+COORDCTL = str(PROGRAMS / "coordctl")
+RELEASE_VARIABLES = ("PYTHONPATH", "PYTHONSAFEPATH")
+"""They select an earlier release."""
 PROXY_PORT, REST_PORT = 6432, 8008
 USER, HOME = "database", "/var/lib/database"
 """For the servers that coord does not manage."""
@@ -57,20 +61,26 @@ PATRONI_SETTINGS = {
 """Commits are as durable as coord's, and the primary stays while etcd cannot write."""
 
 
-def install_coord(database: type[Database], hosts: Sequence[Host], folder: Path) -> Database:
-    """Generate the README's installation, and start the units that `deploy` would."""
-    coordctl, directory = str(PROGRAMS / "coordctl"), folder / "shop"
-    run("env", "-C", str(folder), coordctl, "init", "shop", *(host.address for host in hosts))
-    options = (f"--database={database.kind}", f"--router={PROXY_PORT}")
-    run("env", "-C", str(directory), coordctl, "service", "add", GROUP, *options)
-    deployment = load(directory)
-    for host, planned in zip(hosts, deployment.hosts, strict=True):
+def start_coord(groups: Mapping[str, str], hosts: Sequence[Host], folder: Path) -> Path:
+    """Generate the README's installation with a database of the given kind for each group, and
+    start the units that `deploy` would. Return the cluster's directory."""
+    directory = folder / "shop"
+    run("env", "-C", str(folder), COORDCTL, "init", "shop", *(host.address for host in hosts))
+    for number, (group, kind) in enumerate(groups.items()):
+        options = (f"--database={kind}", f"--router={PROXY_PORT + number}")
+        run("env", "-C", str(directory), COORDCTL, "service", "add", group, *options)
+    for host, planned in zip(hosts, load(directory).hosts, strict=True):
         for unit in planned.units:
             _start_unit(host, unit)
+    return directory
+
+
+def install_coord(database: type[Database], hosts: Sequence[Host], folder: Path) -> Database:
+    directory = start_coord({GROUP: database.kind}, hosts, folder)
     password = (directory / "services" / GROUP / "app-password").read_text().strip()
-    printed = connection_settings(deployment, GROUP)
+    printed = connection_settings(load(directory), GROUP)
     if database is MariaDb:  # PyMySQL takes one host, so its note asks for a router of its own.
-        router = [coordctl, "router", GROUP, "--protocol=mysql", f"--listen=127.0.0.1:{PROXY_PORT}"]
+        router = [COORDCTL, "router", GROUP, "--protocol=mysql", f"--listen=127.0.0.1:{PROXY_PORT}"]
         router.append(f"--state={folder / 'router'}")
         with (folder / "router.log").open("ab") as log:
             subprocess.Popen(router, cwd=directory, stdout=log, stderr=log, start_new_session=True)
@@ -95,12 +105,14 @@ def _start_unit(host: Host, unit: Unit) -> None:
     for file in unit.files:
         host.write(file.path, file.content, file.group, file.mode)
     variables = values("Environment")
+    variables += (f"{name}={os.environ[name]}" for name in RELEASE_VARIABLES if name in os.environ)
     for path in values("EnvironmentFile"):
         variables += (
             one for one in files.get(path.lstrip("-"), "").split("\n") if one[:1].isalpha()
         )
     command = values("ExecStart")[-1].replace("/opt/coord/bin", shlex.quote(str(PROGRAMS)))
-    host.start(unit.kind, "env", *variables, "sh", "-fc", f"exec {command}", user=user)
+    name = unit.kind if unit.instance in (GROUP, host.name) else f"{unit.kind}-{unit.instance}"
+    host.start(name, "env", *variables, "sh", "-fc", f"exec {command}", user=user)
 
 
 def install_patroni(

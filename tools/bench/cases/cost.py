@@ -1,7 +1,8 @@
-"""The CPU time of three nodes beside etcd's, with few members, and the work behind it.
+"""The CPU time of three nodes beside etcd's, and of whole hosts beside Patroni's, at rest.
 
 Both clusters run at the same time, with 3, 30 and 300 members, and then with a PostgreSQL group
-(--only 3,30,300,postgres). With --release, each case runs first with that release.
+(--only 3,30,300,postgres). Whole hosts follow (--only hosts), which need root: host_postgres,
+host_mariadb and host_three. With --release, each case runs first with that release.
 """
 
 import asyncio
@@ -13,11 +14,13 @@ from typing import Any
 
 from coord.daemon.local import LocalCluster
 from coord.errors import ConfigError, Unavailable
+from tools.bench.availability.at_rest import INSTALLATIONS
 from tools.bench.cpu_quota import cpu_s, node_pids
+from tools.bench.host_cost import NEEDS, can_boot_hosts, format_hosts, measure_hosts
 from tools.bench.node_work import count_events, count_metrics
 from tools.bench.primaries import JOINING_PER_S, PROCESSES, EtcdMembers, SdkMembers
 from tools.bench.releases import unpack_releases
-from tools.bench.report import POSTGRES, Row, Samples, format_number, format_rows
+from tools.bench.report import POSTGRES, Row, Samples, format_number, format_rows, print_progress
 from tools.bench.routed.services import PostgresService, TunedPatroniService
 from tools.bench.systems.etcd.cluster import Etcd, SecureEtcd
 from tools.bench.systems.patroni import cluster as patroni
@@ -27,6 +30,8 @@ LEASE_MS = Etcd.default_timing.lease_ms
 GROUP_SIZE = 3
 INTERVALS = 3
 """The CPU time is measured in this many intervals, which gives a range."""
+HOST_SECONDS = 45
+"""The kernel counts the time of processes that have ended only in steps of 10 ms."""
 SETTLE_S = 3
 COUNTING_S = 4
 COSTS = (
@@ -40,26 +45,45 @@ Clusters = tuple[LocalCluster, LocalCluster]
 
 
 async def measure(
-    quick: bool, only: str = "3,30,300,postgres", seconds: float = 0, release: str = ""
+    quick: bool, only: str = "", seconds: float = 0, release: str = ""
 ) -> dict[str, dict[str, Any]]:
     """Return the results by case and release."""
-    cases = only.split(",")
-    if not all(re.fullmatch(rf"[1-9]\d*|{POSTGRES}", case) for case in cases):
-        raise ConfigError(f"--only takes numbers of members and `{POSTGRES}`, such as 30,postgres")
+    cases = select(only)
     install_peers(Etcd.name, Etcd.name)
-    if POSTGRES in cases:
+    if {POSTGRES, *INSTALLATIONS} & {*cases}:
         patroni.install()
-    seconds = seconds or (3 if quick else 18)
+    seconds = seconds or (3 if quick else 0)
     results: dict[str, dict[str, Any]] = {case: {} for case in cases}
     with unpack_releases(release) as releases:
         for case in cases:
             for one in releases:
                 with one.selected():
-                    start = start_postgres() if case == POSTGRES else start_members(int(case))
-                    async with start as clusters:
-                        samples = Samples(f"{case}, {one.name}")
-                        results[case][one.name] = await compare(*clusters, samples, seconds)
+                    samples = Samples(f"{case}, {one.name}")
+                    results[case][one.name] = await measure_case(case, samples, seconds)
     return results
+
+
+def select(only: str) -> list[str]:
+    words = (only or "3,30,300,postgres,hosts").split(",")
+    cases = [case for word in words for case in (INSTALLATIONS if word == "hosts" else [word])]
+    of_nodes = [case for case in cases if case not in INSTALLATIONS]
+    if not all(re.fullmatch(rf"[1-9]\d*|{POSTGRES}", case) for case in of_nodes):
+        names = ", ".join([POSTGRES, "hosts", *INSTALLATIONS])
+        raise ConfigError(f"--only takes numbers of members, and {names}")
+    if cases == of_nodes or can_boot_hosts():
+        return cases
+    if only:
+        raise Unavailable(f"whole hosts need {NEEDS}")
+    print_progress(f"whole hosts are left out: they need {NEEDS}")
+    return of_nodes
+
+
+async def measure_case(case: str, samples: Samples, seconds: float) -> dict[str, Any]:
+    if case in INSTALLATIONS:
+        await measure_hosts(case, samples, INTERVALS, (seconds or HOST_SECONDS) / INTERVALS)
+        return samples.summarize()
+    async with start_postgres() if case == POSTGRES else start_members(int(case)) as clusters:
+        return await compare(*clusters, samples, seconds or 18)
 
 
 @asynccontextmanager
@@ -124,6 +148,7 @@ def list_rows(results: Mapping[str, Any]) -> list[tuple[list[str], Mapping[str, 
     return [
         (["" if index else case.replace(POSTGRES, "PostgreSQL"), name], one)
         for case, releases in results.items()
+        if case not in INSTALLATIONS
         for index, (name, one) in enumerate(releases.items())
     ]
 
@@ -149,4 +174,5 @@ def format_work(results: Mapping[str, Any]) -> str:
 
 
 def format_table(results: Mapping[str, Any]) -> str:
-    return f"{format_costs(results)}\n\nPer second; per renewal:\n\n{format_work(results)}"
+    tables = [format_costs(results), "Per second; per renewal:", format_work(results)]
+    return "\n\n".join([*(tables if list_rows(results) else []), format_hosts(results)])

@@ -16,6 +16,7 @@ from tools.bench.cases import (
     regions,
     starved,
 )
+from tools.bench.host_cost import format_hosts
 from tools.bench.publish.parts import Records, select_parts
 from tools.bench.report import TITLES, Row, format_number, format_rows
 from tools.bench.systems.etcd.install import OLDEST
@@ -196,8 +197,8 @@ def as_result(releases: Result) -> dict[str, Any]:
     return {"result": list(releases.values())[-1]} if releases else {}
 
 
-def get_costs(records: Records) -> dict[str, Result]:
-    return {case: keep_newest(releases) for case, releases in get(records, "cost").items()}
+def get_costs(records: Records, part: str = "cost") -> dict[str, Result]:
+    return {case: keep_newest(releases) for case, releases in get(records, part).items()}
 
 
 def format_starved(records: Records) -> str:
@@ -301,6 +302,7 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "quorum": lambda records: quorum.format_table(get(records, "quorum")),
     "regions": lambda records: regions.format_table(get(records, "regions")),
     "cost": lambda records: cost.format_costs(get_costs(records)),
+    "host-cost": lambda records: format_hosts(get_costs(records, "cost-hosts")),
     "heartbeats": format_heartbeats,
     "writes": format_writes,
     "locks": lambda records: locks.format_table(get(records, "locks")),
