@@ -67,7 +67,8 @@ def start_coord(groups: Mapping[str, str], hosts: Sequence[Host], folder: Path) 
     directory = folder / "shop"
     run("env", "-C", str(folder), COORDCTL, "init", "shop", *(host.address for host in hosts))
     for number, (group, kind) in enumerate(groups.items()):
-        options = (f"--database={kind}", f"--router={PROXY_PORT + number}")
+        options = [f"--database={kind}", f"--router={PROXY_PORT + number}"]
+        options += [f"--port={Postgres.port + number}"] if number else []
         run("env", "-C", str(directory), COORDCTL, "service", "add", group, *options)
     for host, planned in zip(hosts, load(directory).hosts, strict=True):
         for unit in planned.units:
