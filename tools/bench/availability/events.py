@@ -141,12 +141,18 @@ def lose_hosts(on: Installation) -> Effect:
 
 
 def cut_all(on: Installation) -> Effect:
-    with ThreadPoolExecutor(len(on.hosts)) as threads:
-        list(threads.map(Host.cut_power, on.hosts))
+    """No service starts until all hosts are up, or it would delay the others on the shared cores."""
+    _at_once(Host.cut_power, on.hosts)
     effect = _expect_no_commit(on.application, BOOT_S * on.scale)
-    for host in on.hosts:
-        host.boot()
-    return effect
+    began_s = time.monotonic()
+    _at_once(Host.power_on, on.hosts)
+    _at_once(Host.start_services, on.hosts)
+    return effect | {"boot_s": round(time.monotonic() - began_s, 2)}
+
+
+def _at_once(step: Callable[[Host], None], hosts: Sequence[Host]) -> None:
+    with ThreadPoolExecutor(len(hosts)) as threads:
+        list(threads.map(step, hosts))
 
 
 def _in_turn(on: Installation) -> Iterator[Host]:

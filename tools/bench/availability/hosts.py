@@ -58,6 +58,11 @@ class Host:
         self.boot()
 
     def boot(self) -> None:
+        self.power_on()
+        self.start_services()
+
+    def power_on(self) -> None:
+        """Mount its disk and connect it to the switch."""
         boot = ("sh", "-ec", BOOT, "sh", self._folder, self.disk.device)
         self._parent = parent = subprocess.Popen(
             ("unshare", *NAMESPACES, "--kill-child", "--mount-proc", *boot), stdout=subprocess.PIPE
@@ -70,6 +75,8 @@ class Host:
         environment = (f"PATH={os.environ['PATH']}", "LANG=C.UTF-8", f"TMPDIR={TEMPORARY}")
         self._enter = ("nsenter", *NAMESPACES, f"--target={pid}", "env", "-i", *environment)
         _connect(self.name, pid, self.address)
+
+    def start_services(self) -> None:
         for name, (command, user) in self._services.items():
             self.start(name, *command, user=user)
 
