@@ -29,8 +29,9 @@ class Disk:
         export = ("--filter=rate", "memory", "16G", f"rate={8 * MB * MB_PER_S}")
         # Linux may first share the CPU among sessions, and a real disk needs none.
         start = partial(subprocess.Popen, start_new_session=True)
-        self._server = start(("nbdkit", "--foreground", "--unix", socket, *export))
-        wait_for(socket.exists, "nbdkit's socket")
+        ready = folder / "pid"  # The socket exists before it accepts connections.
+        self._server = start(("nbdkit", "--foreground", "-P", ready, "--unix", socket, *export))
+        wait_for(ready.exists, "nbdkit's PID file")
         start(("nbdfuse", "--connections=1", image.parent, "--unix", socket))
         wait_for(image.exists, "nbdfuse's file")
         attach = ("losetup", "--find", "--show", "--direct-io=on", image)
