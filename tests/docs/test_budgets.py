@@ -1,18 +1,26 @@
-"""The manual does not grow: each page has a budget of words, and their sum is limited."""
+"""The manual does not grow: each page has a budget of words, and their sum is limited.
+
+The READMEs of the SDKs and the benchmarks have budgets too, outside that sum.
+"""
 
 import tomllib
 from pathlib import Path
 
-DOCS = Path(__file__).parents[2] / "docs"
-BUDGETS = tomllib.loads(Path(__file__).with_name("budgets.toml").read_text())
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
+MANUAL = tomllib.loads(Path(__file__).with_name("budgets.toml").read_text())
+READMES = MANUAL.pop("readmes")
+BUDGETS = MANUAL | READMES
 TOTAL = 135_000
 
 
 def count_words():
     """By page, as `wc -w` counts them."""
+    readmes = [*ROOT.glob("sdk/*/README.md"), ROOT / "tools/bench/README.md"]
     return {
-        page.relative_to(DOCS).as_posix(): len(page.read_bytes().split())
-        for page in DOCS.rglob("*.md")
+        page.relative_to(folder).as_posix(): len(page.read_bytes().split())
+        for folder, pages in ((DOCS, DOCS.rglob("*.md")), (ROOT, readmes))
+        for page in pages
     }
 
 
@@ -27,4 +35,4 @@ def test_no_page_exceeds_its_budget():
 
 
 def test_the_budgets_do_not_grow():
-    assert sum(BUDGETS.values()) <= TOTAL
+    assert sum(MANUAL.values()) <= TOTAL

@@ -12,7 +12,8 @@ from coord.errors import ConfigError
 from tools.bench.availability.application import WORKERS, Application, find_lost, summarize
 from tools.bench.availability.events import EVENTS, Installation, NoEffect
 from tools.bench.availability.systems import SYSTEMS
-from tools.bench.cases.availability import select
+from tools.bench.cases.availability import GROUPS, select
+from tools.bench.publish.failures import MARIADB, POSTGRES
 from tools.bench.publish.parts import PARTS, select_parts
 from tools.bench.publish.tables import TABLES
 from tools.bench.routed.callers import Request
@@ -101,11 +102,45 @@ def test_systems_and_events_are_selected_independently():
     assert select("import,patroni,cpu") == (["patroni"], ["cpu", "import"])
     with pytest.raises(ConfigError, match="unknown: etcd"):
         select("etcd,cpu")
-    parts = select_parts("availability") + select_parts("hosts")
-    selections = (select(PARTS[name].command.split()[-1]) for name in parts)
-    published = [pair for selection in selections for pair in product(*selection)]
-    with_one_patroni = [(system.removesuffix("_tuned"), event) for system, event in published]
-    assert sorted(with_one_patroni) == sorted(product(SYSTEMS.keys() - {"patroni_tuned"}, EVENTS))
+
+
+def test_the_parts_measure_each_cell_of_the_tables_once():
+    def measured_by(*names):
+        commands = (PARTS[part].command for name in names for part in select_parts(name))
+        return sorted(pair for one in commands for pair in product(*select(one.split()[-1])))
+
+    def shown_in(columns):
+        return sorted(
+            [(one.in_hosts, event) for one in columns for event in GROUPS["hosts"]]
+            + [(one.in_pauses, event) for one in columns for event in GROUPS["pauses"]]
+            + [(one.with_own_router, "lost_host") for one in columns if one.with_own_router]
+        )
+
+    assert measured_by("headline") == shown_in(POSTGRES)
+    assert measured_by("hosts", "pauses") == shown_in(POSTGRES + MARIADB)
+    loaded = {one.in_pauses for one in POSTGRES + MARIADB} - {"coord_10s"}
+    others = EVENTS.keys() - {*GROUPS["hosts"], *GROUPS["pauses"]}
+    assert measured_by("availability") == sorted(product(loaded, others))
+
+
+def test_after_a_power_cut_the_hosts_boot_together():
+    all_booting, steps = threading.Barrier(3, timeout=10), []
+
+    class Booting:
+        def cut_power(self):
+            pass
+
+        def power_on(self):
+            all_booting.wait()
+            steps.append("up")
+
+        def start_services(self):
+            steps.append("services")
+
+    application = Application(Scripted)
+    application.stop(60)
+    EVENTS["power_cut"].act(Installation([Booting() for _ in range(3)], None, application, 0, None))
+    assert steps == ["up"] * 3 + ["services"] * 3
 
 
 def test_the_table_joins_the_parts_and_shows_what_is_unknown():
@@ -124,7 +159,9 @@ def test_the_table_joins_the_parts_and_shows_what_is_unknown():
 
 @pytest.mark.extended
 @pytest.mark.needs("root", "namespaces", "fuse", "nbdkit", "nbdfuse", "postgres", "haproxy")
-@pytest.mark.parametrize("only", ["single_postgres", "coord_postgres,network_1s"])
+@pytest.mark.parametrize(
+    "only", ["single_postgres", "coord_postgres,network_1s", "coord_10s_router,network_1s"]
+)
 def test_a_quick_run_measures_every_selected_event(only):
     command = (sys.executable, "-m", "tools.bench", "availability", "--quick", "--json")
     done = subprocess.run([*command, f"--only={only}"], capture_output=True, text=True, timeout=280)

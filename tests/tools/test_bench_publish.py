@@ -54,19 +54,42 @@ def test_a_repeated_part_leaves_the_others_with_their_commit_and_machine(checkou
     assert add_published({}, checkout) == {"commit": earlier["commit"], "idle": idle}
 
 
-def test_the_headline_takes_each_event_from_the_part_that_measures_it():
-    def make_part(event, failed):
-        result = {"failed": failed, "no_commit_s": 1.5, "recovered": True}
-        return make_record({"coord_postgres": {event: result}})
+def make_part(system, event, failed, **further):
+    times = {"no_commit_s": 1.5, "longest_request_s": failed / 2}
+    result = {"failed": failed, **times, "recovered": True, "lost": 0, **further}
+    return make_record({system: {event: result}})
 
+
+def test_the_headline_takes_each_cell_from_the_part_that_measures_it():
     table = TABLES["headline"](
         {
-            "hosts-coord-postgres": make_part("reboot", 8),
-            "availability-coord-postgres": make_part("network_5s", 13),
+            "hosts-coord-postgres": make_part("coord_postgres", "lost_host", 8),
+            "hosts-coord-10s-router": make_part("coord_10s_router", "lost_host", 4, lost=1),
+            "hosts-patroni": make_part("patroni_tuned", "lost_host", 6),
+            "pauses-coord-10s": make_part("coord_10s", "network_5s", 2),
+            "pauses-patroni": make_part("patroni", "network_5s", 3),
         }
     )
-    assert "reboots in turn, in 10 s | 8; 1.5 s | not measured | not measured |" in table
-    assert "interrupted for 5 s | 13; 1.5 s | not measured | not measured |" in table
+    assert [line.split(" | ")[1:] for line in table.replace(" |\n", "\n").splitlines()[:8]] == [
+        ["coord, lease 3 s", "coord, lease 10 s", "Patroni"],
+        ["---"] * 3,
+        ["8; 1.5 s", "not measured", "6; 1.5 s"],
+        ["4.0 s", "", "3.0 s"],
+        ["not measured", "4; 1.5 s", ""],
+        ["", "2.0 s", ""],
+        ["not measured", "2; 1.5 s", "3; 1.5 s"],
+        ["0", "1", "0"],
+    ]
+    assert table.endswith("Measured with coord 1.0.0.")
+
+
+def test_the_headline_says_if_its_hosts_did_not_boot_together():
+    def format_cut(**times):
+        part = make_part("coord_postgres", "power_cut", 1, **times)
+        return TABLES["headline"]({"hosts-coord-postgres": part})
+
+    assert "booted in turn" in format_cut()
+    assert "in turn" not in format_cut(boot_s=2.9)
 
 
 def test_the_readme_shows_the_published_results():
@@ -80,7 +103,7 @@ def test_the_readme_names_the_versions_of_its_tables():
     records, readme = add_published({}), (ROOT / "README.md").read_text()
     for table in BLOCK.findall(readme):
         [version] = find_versions(table, records)
-        assert f"coord {version}" in BLOCK.sub("", readme)
+        assert f"coord {version}" in BLOCK.sub("", readme) + TABLES[table](records)
 
 
 def test_the_page_shows_the_published_results_and_each_table_is_of_one_machine(checkout, tmp_path):

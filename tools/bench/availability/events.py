@@ -5,10 +5,11 @@ if it had none. The trial then waits until the installation has recovered.
 """
 
 import math
+import operator
 import os
 import random
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
@@ -141,18 +142,18 @@ def lose_hosts(on: Installation) -> Effect:
 
 
 def cut_all(on: Installation) -> Effect:
-    """No service starts until all hosts are up, or it would delay the others on the shared cores."""
-    _at_once(Host.cut_power, on.hosts)
+    """No service starts until all hosts are up, or it would delay them on the shared cores."""
+    _at_once(host.cut_power for host in on.hosts)
     effect = _expect_no_commit(on.application, BOOT_S * on.scale)
     began_s = time.monotonic()
-    _at_once(Host.power_on, on.hosts)
-    _at_once(Host.start_services, on.hosts)
+    _at_once(host.power_on for host in on.hosts)
+    _at_once(host.start_services for host in on.hosts)
     return effect | {"boot_s": round(time.monotonic() - began_s, 2)}
 
 
-def _at_once(step: Callable[[Host], None], hosts: Sequence[Host]) -> None:
-    with ThreadPoolExecutor(len(hosts)) as threads:
-        list(threads.map(step, hosts))
+def _at_once(steps: Iterable[Callable[[], None]]) -> None:
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(operator.call, steps))
 
 
 def _in_turn(on: Installation) -> Iterator[Host]:

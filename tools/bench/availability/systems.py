@@ -33,6 +33,7 @@ COORDCTL = str(PROGRAMS / "coordctl")
 RELEASE_VARIABLES = ("PYTHONPATH", "PYTHONSAFEPATH")
 """They select an earlier release."""
 PROXY_PORT, REST_PORT = 6432, 8008
+JOIN_S = 120
 USER, HOME = "database", "/var/lib/database"
 """For the servers that coord does not manage."""
 DATA, CERT, KEY = f"{HOME}/data", "/etc/database.crt", "/etc/database.key"
@@ -61,7 +62,9 @@ PATRONI_SETTINGS = {
 """Commits are as durable as coord's, and the primary stays while etcd cannot write."""
 
 
-def start_coord(groups: Mapping[str, str], hosts: Sequence[Host], folder: Path) -> Path:
+def start_coord(
+    groups: Mapping[str, str], hosts: Sequence[Host], folder: Path, lease: str = ""
+) -> Path:
     """Generate the README's installation with a database of the given kind for each group, and
     start the units that `deploy` would. Return the cluster's directory."""
     directory = folder / "shop"
@@ -70,24 +73,53 @@ def start_coord(groups: Mapping[str, str], hosts: Sequence[Host], folder: Path) 
         options = [f"--database={kind}", f"--router={PROXY_PORT + number}"]
         options += [f"--port={Postgres.port + number}"] if number else []
         run("env", "-C", str(directory), COORDCTL, "service", "add", group, *options)
+    if lease:
+        config = directory / "cluster.toml"
+        config.write_text(config.read_text().replace("[[group]]", f'[[group]]\nlease = "{lease}"'))
     for host, planned in zip(hosts, load(directory).hosts, strict=True):
         for unit in planned.units:
             _start_unit(host, unit)
     return directory
 
 
-def install_coord(database: type[Database], hosts: Sequence[Host], folder: Path) -> Database:
-    directory = start_coord({GROUP: database.kind}, hosts, folder)
+def install_coord(
+    database: type[Database],
+    hosts: Sequence[Host],
+    folder: Path,
+    *,
+    lease: str = "",
+    own_router: bool = False,
+) -> Database:
+    """With `own_router`, the application connects to a router on its own host."""
+    directory = start_coord({GROUP: database.kind}, hosts, folder, lease)
     password = (directory / "services" / GROUP / "app-password").read_text().strip()
     printed = connection_settings(load(directory), GROUP)
-    if database is MariaDb:  # PyMySQL takes one host, so its note asks for a router of its own.
-        router = [COORDCTL, "router", GROUP, "--protocol=mysql", f"--listen=127.0.0.1:{PROXY_PORT}"]
+    if own_router:
+        protocol = "mysql" if database is MariaDb else "postgres"
+        listen = f"127.0.0.1:{PROXY_PORT}"
+        router = [COORDCTL, "router", GROUP, f"--protocol={protocol}", f"--listen={listen}"]
         router.append(f"--state={folder / 'router'}")
         with (folder / "router.log").open("ab") as log:
             subprocess.Popen(router, cwd=directory, stdout=log, stderr=log, start_new_session=True)
-        text = printed[database.driver].text.replace(hosts[0].address, "127.0.0.1")
+        listed = ",".join(f"{host.address}:{PROXY_PORT}" for host in hosts)
+        text = printed[database.driver].text.replace(listed, listen)
+        text = text.replace(hosts[0].address, "127.0.0.1")  # PyMySQL is given only that host.
         printed[database.driver] = replace(printed[database.driver], text=text)
+    if lease:
+        wait_for(
+            lambda: _read_leases(directory) == [lease] * len(hosts),
+            f"all members with a lease of {lease}",
+            timeout_s=JOIN_S,
+            interval_s=2,
+            ignoring=(subprocess.CalledProcessError,),
+        )
     return database(printed, password)
+
+
+def _read_leases(directory: Path) -> list[str]:
+    show = (COORDCTL, "group", "show", GROUP, "--output=json")
+    shown = json.loads(subprocess.check_output(show, cwd=directory, stderr=subprocess.DEVNULL))
+    return [member["lease"] for member in shown["group"].get("members", [])]
 
 
 def _start_unit(host: Host, unit: Unit) -> None:
@@ -215,6 +247,15 @@ class System(NamedTuple):
 
 SYSTEMS = {
     "coord_postgres": System("coord, PostgreSQL", 3, partial(install_coord, Postgres)),
+    "coord_10s": System("coord, lease 10 s", 3, partial(install_coord, Postgres, lease="10s")),
+    "coord_router": System(
+        "coord, own router", 3, partial(install_coord, Postgres, own_router=True)
+    ),
+    "coord_10s_router": System(
+        "coord, lease 10 s, own router",
+        3,
+        partial(install_coord, Postgres, lease="10s", own_router=True),
+    ),
     "patroni": System(
         "Patroni", 3, partial(install_patroni, patroni.DEFAULTS, patroni.EXAMPLE_CHECKS)
     ),
@@ -222,6 +263,7 @@ SYSTEMS = {
         "Patroni, tuned", 3, partial(install_patroni, patroni.TUNED, patroni.SHORT_CHECKS)
     ),
     "single_postgres": System("one PostgreSQL server", 1, install_postgres),
-    "coord_mariadb": System("coord, MariaDB", 3, partial(install_coord, MariaDb)),
+    # PyMySQL takes one host, so its note asks for a router of its own.
+    "coord_mariadb": System("coord, MariaDB", 3, partial(install_coord, MariaDb, own_router=True)),
     "single_mariadb": System("one MariaDB server", 1, install_mariadb),
 }

@@ -1,9 +1,9 @@
-"""Everything in docs/reference/performance.md, as one run (2 hours).
+"""Everything in docs/reference/performance.md, as one run (over 2 hours).
 
 Each part writes its result and its log to --out as soon as it ends. A part that fails keeps its
 earlier result, and --only repeats it. At the end the tables and plots in docs/ are rewritten from
 the results in that directory, and the published ones of all other parts. Results of --quick are
-rendered into that directory instead.
+rendered into that directory instead. `--only headline` is the README's table of availability.
 """
 
 import asyncio

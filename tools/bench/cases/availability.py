@@ -1,4 +1,4 @@
-"""What an application sees of lost hosts, busy disks and cores, and network pauses (50 minutes).
+"""What an application sees of lost hosts, busy disks and cores, and network pauses (80 minutes).
 
 It compares whole installations of coord, of Patroni, and of a single server. --only selects
 systems and events. It needs root, and about 12 GB of memory for the disks.
@@ -22,7 +22,16 @@ from tools.bench.systems.patroni import cluster as patroni
 from tools.chaos.namespaces import REAPER, UNSHARE
 
 QUICK_SCALE = 0.1
-GROUPS = {"hosts": HOST_EVENTS, "load": LOAD_EVENTS}
+PAUSES = ("stall_30s", "network_5s")
+"""The long pauses, which the README shows together with the events of hosts."""
+GROUPS: Mapping[str, Sequence[str]] = {
+    "hosts": [*HOST_EVENTS],
+    "pauses": PAUSES,
+    "load": [name for name in LOAD_EVENTS if name not in PAUSES],
+}
+HEADING = "Failed requests; longest time without a commit"
+Results = Mapping[str, Mapping[str, Any]]
+"""Those of one system, by event."""
 
 
 async def measure(quick: bool, only: str = "") -> dict[str, object]:
@@ -71,16 +80,13 @@ def format_table(measurements: Mapping[str, Any]) -> str:
     }
     if not any(systems.values()):
         return "Availability: not measured."
-    lines = [["failed requests; longest time without a commit", *systems]]
+    lines = [[HEADING, *systems]]
     for name, event in EVENTS.items():
         if any(results := [one.get(name) for one in systems.values()]):
             lines.append([event.title, *map(format_cell, results)])
             if name == "lost_host":
-                waits = (f"{one['longest_request_s']:.1f} s" if one else "" for one in results)
-                lines.append(["The longest request in that event", *waits])
-    lost = ([one["lost"] for one in results.values()] for results in systems.values())
-    totals = (str(sum(counts)) if counts and None not in counts else "unknown" for counts in lost)
-    return format_rows([*lines, ["Acknowledged commits lost", *totals]])
+                lines.append(["The longest request in that event", *map(format_wait, results)])
+    return format_rows([*lines, ["Acknowledged commits lost", *map(format_lost, systems.values())]])
 
 
 def format_cell(result: Mapping[str, Any] | None) -> str:
@@ -88,3 +94,12 @@ def format_cell(result: Mapping[str, Any] | None) -> str:
         return "not measured"
     note = "" if result["recovered"] else "; did not recover"
     return f"{result['failed']:,}; {result['no_commit_s']:.1f} s{note}"
+
+
+def format_wait(result: Mapping[str, Any] | None) -> str:
+    return f"{result['longest_request_s']:.1f} s" if result else ""
+
+
+def format_lost(results: Results) -> str:
+    counts = [one["lost"] for one in results.values()]
+    return str(sum(counts)) if counts and None not in counts else "unknown"

@@ -25,6 +25,19 @@ class Part(NamedTuple):
 FEW = "--rounds 2"
 MANY = "--members 20000 --streams 200 --lease 10000"
 SMALL = "--members 60 --seconds 3 --rounds 1"
+_HEADLINE = (
+    Part("hosts-coord-postgres", "availability --only coord_postgres,hosts", 300),
+    Part("hosts-coord-10s", "availability --only coord_10s,hosts", 300),
+    Part("hosts-patroni", "availability --only patroni_tuned,hosts", 300),
+    Part("hosts-single-postgres", "availability --only single_postgres,hosts", 300),
+    Part("hosts-coord-router", "availability --only coord_router,lost_host", 150),
+    Part("hosts-coord-10s-router", "availability --only coord_10s_router,lost_host", 150),
+    Part("pauses-coord-postgres", "availability --only coord_postgres,pauses", 100),
+    Part("pauses-coord-10s", "availability --only coord_10s,pauses", 100),
+    Part("pauses-patroni", "availability --only patroni,pauses", 100),
+    Part("pauses-single-postgres", "availability --only single_postgres,pauses", 100),
+)
+"""The parts of the README's table of availability."""
 _PARTS = (
     Part("callers-postgres-sessions", "callers --only postgres_sessions", 240),
     Part("callers-mysql", "callers --only mysql", 300),
@@ -38,11 +51,11 @@ _PARTS = (
     Part("availability-single-postgres", "availability --only single_postgres,load", 200),
     Part("availability-coord-mariadb", "availability --only coord_mariadb,load", 800),
     Part("availability-single-mariadb", "availability --only single_mariadb,load", 300),
-    Part("hosts-coord-postgres", "availability --only coord_postgres,hosts", 300),
-    Part("hosts-patroni", "availability --only patroni_tuned,hosts", 300),
-    Part("hosts-single-postgres", "availability --only single_postgres,hosts", 300),
+    *_HEADLINE,
     Part("hosts-coord-mariadb", "availability --only coord_mariadb,hosts", 300),
     Part("hosts-single-mariadb", "availability --only single_mariadb,hosts", 300),
+    Part("pauses-coord-mariadb", "availability --only coord_mariadb,pauses", 100),
+    Part("pauses-single-mariadb", "availability --only single_mariadb,pauses", 100),
     Part("quorum", "quorum", 220),
     Part("regions", "regions", 200),
     Part("failovers", "failovers", 265),
@@ -77,7 +90,9 @@ PARTS = {part.name: part for part in _PARTS}
 
 
 def select_parts(name: str) -> list[str]:
-    """The part of that name, or else all whose names begin with that word."""
+    """The part of that name, those of the `headline`, or all whose names begin with that word."""
+    if name == "headline":
+        return [part.name for part in _HEADLINE]
     return [name] if name in PARTS else [one for one in PARTS if one.startswith(f"{name}-")]
 
 

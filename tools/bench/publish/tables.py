@@ -3,7 +3,6 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from tools.bench.availability.events import EVENTS
 from tools.bench.cases import (
     availability,
     callers,
@@ -17,6 +16,7 @@ from tools.bench.cases import (
     starved,
 )
 from tools.bench.host_cost import format_hosts
+from tools.bench.publish import failures
 from tools.bench.publish.parts import Records, select_parts
 from tools.bench.report import TITLES, Row, format_number, format_rows
 from tools.bench.systems.etcd.install import OLDEST
@@ -246,23 +246,15 @@ def format_growth(records: Records) -> str:
     return format_rows([["sessions", *(f"{int(size):,}" for size in sizes)], *lines])
 
 
-HEADLINE = (
-    ("hosts", "patroni_tuned", ("reboot", "lost_host", "power_cut")),
-    ("availability", "patroni", ("stall_30s", "network_5s")),
-)
-"""A benchmark, the setting of Patroni that is better in its events, and the events to show."""
+def format_failures(columns: Sequence[failures.Column], records: Records) -> str:
+    return failures.format_table(columns, combine(records, "hosts"), combine(records, "pauses"))
 
 
 def format_headline(records: Records) -> str:
-    """The README's selection from the tables of availability."""
-    lines = [["Failed requests; longest time without a commit", "coord", "Patroni", "One server"]]
-    for benchmark, patroni, events in HEADLINE:
-        found = combine(records, benchmark)
-        systems = [found.get(name, {}) for name in ("coord_postgres", patroni, "single_postgres")]
-        for event in events:
-            cells = (availability.format_cell(results.get(event)) for results in systems)
-            lines.append([EVENTS[event].title, *cells])
-    return format_rows(lines)
+    """The README's copy of a table. Its text needs no change when the table is measured again."""
+    versions = " and ".join(find_versions("failures-postgres", records))
+    table = format_failures(failures.POSTGRES, records)
+    return f"{table}\n\nMeasured with coord {versions}." if versions else table
 
 
 def format_beside_etcd(records: Records) -> str:
@@ -294,7 +286,8 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "same-lease": format_failovers,
     "handovers": format_handovers,
     "availability": lambda records: availability.format_table(combine(records, "availability")),
-    "hosts": lambda records: availability.format_table(combine(records, "hosts")),
+    "failures-postgres": lambda records: format_failures(failures.POSTGRES, records),
+    "failures-mariadb": lambda records: format_failures(failures.MARIADB, records),
     "callers": lambda records: callers.format_events(combine(records, "callers")),
     "router-throughput": lambda records: callers.format_throughput(combine(records, "callers")),
     "sessions": lambda records: callers.format_sessions(combine(records, "callers")),
