@@ -1,8 +1,10 @@
 """The benchmarks that compare the checkout with an earlier release."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -12,7 +14,7 @@ from tools.bench.cases import compare, starved
 from tools.bench.cluster import start_cluster
 from tools.bench.node_work import count_metrics
 from tools.bench.programs import ROOT
-from tools.bench.reactions import LIMIT_S
+from tools.bench.reactions.waits import LIMIT_S
 from tools.bench.releases import unpack_releases
 
 pytestmark = pytest.mark.slow
@@ -72,9 +74,19 @@ async def test_a_round_of_the_comparison_fills_every_row():
 
 @pytest.mark.extended
 @pytest.mark.needs("postgres", "root")
-async def test_a_round_of_the_reactions_fills_every_row():
+async def test_a_round_of_the_reactions_fills_every_row(monkeypatch):
+    monkeypatch.setattr(compare, "time_databases", AsyncMock(return_value={}))  # The next test's.
     [results] = (await compare.measure(quick=True, only="reactions")).values()
     assert [row.name for row in compare.REACTION_ROWS if not 0 < results[row.name] < LIMIT_S] == []
+    compare.time_databases.assert_awaited_once()
+
+
+@pytest.mark.extended
+@pytest.mark.needs("postgres", "mariadb", "root", "ext4")
+@pytest.mark.skipif(not os.access("/dev/loop-control", os.W_OK), reason="needs a loop device")
+async def test_a_round_of_the_databases_reactions_fills_every_row():
+    [results] = (await compare.measure(quick=True, only="databases")).values()
+    assert [row.name for row in compare.DATABASE_ROWS if not 0 < results[row.name] < LIMIT_S] == []
 
 
 async def test_a_cluster_without_members_counts_no_renewals():

@@ -1,7 +1,8 @@
 """The times that users see, with an earlier release (--release) and the checkout in turn.
 
 Each round starts new clusters at the default timing. It times three failovers, some switchovers,
-writes and a lock. Three of the rounds also time the reactions to faults.
+writes and a lock. Three of the rounds also time the reactions to faults. `--only databases` times
+only those of a database's agents and router, in every round.
 """
 
 import asyncio
@@ -19,7 +20,10 @@ from tools.bench.cases.switchover import measure_gap_ms
 from tools.bench.cluster import GROUP, MemberGroup, start_cluster, start_group
 from tools.bench.generators.grpc_client import open_channel
 from tools.bench.programs import build_command
-from tools.bench.reactions import time_reactions
+from tools.bench.reactions.commits import time_postgres
+from tools.bench.reactions.databases import time_databases
+from tools.bench.reactions.elections import time_elections
+from tools.bench.reactions.programs import time_programs
 from tools.bench.releases import unpack_releases
 from tools.bench.report import Row, Samples, format_comparison
 from tools.bench.systems.registry import COORD
@@ -55,7 +59,32 @@ REACTION_ROWS = (
     Row("PostgreSQL: a commit 5 s after a standby is lost", "postgres_lost_standby_s", "s"),
     Row("rounds of reactions", "election_s_n"),
 )
-PARTS = ("times", "reactions")
+DATABASE_REACTIONS = {
+    "crashed_server": "a commit after the primary's server crashes",
+    "hung_server": "a commit after it hangs",
+    "dropped_standby": "a lost standby is no longer promotable",
+    "returned_standby": "it is promotable again",
+    "stalled_disk": "status shows a stalled disk",
+    "full_disk": "status shows a full disk",
+    "full_server": "status shows a full server",
+    "changed_setting": "status shows a changed setting",
+    "overridden_setting": "the agent restores its setting",
+    "followed": "a standby follows a new primary",
+    "routed": "the router follows it",
+    "routed_frozen_node": "a switchover with the router's node frozen",
+    "killed_proxy": "a commit after HAProxy is killed",
+    "open_login": "the router refuses a server with an open login",
+}
+DATABASE_ROWS = (
+    *(
+        Row(f"{database}: {title}", f"{key}_{name}_s", "s")
+        for key, database in (("postgres", "PostgreSQL"), ("mariadb", "MariaDB"))
+        for name, title in DATABASE_REACTIONS.items()
+    ),
+    Row("rounds of the databases' reactions", "postgres_routed_s_n"),
+)
+PARTS = ("times", "reactions", "databases")
+"""`reactions` includes `databases`."""
 
 
 async def measure(
@@ -64,17 +93,22 @@ async def measure(
     """Return the results by release."""
     if only not in ("", *PARTS):
         raise ConfigError(f"`compare` has no part {only!r}: give --only {' or '.join(PARTS)}")
-    rounds = rounds or (1 if quick else 11)
+    rounds = rounds or (1 if quick else REACTION_ROUNDS if only == "databases" else 11)
+    reaction_rounds = rounds if only == "databases" else min(rounds, REACTION_ROUNDS)
     with unpack_releases(release) as releases:
         samples = {one.name: Samples(one.name) for one in releases}
         for number in range(rounds):
             for one in reversed(releases) if number % 2 else releases:
                 with one.selected():
-                    if only != "reactions":
+                    if only in ("", "times"):
                         samples[one.name].add(await time_handovers(phase=(number + 0.5) / rounds))
                         samples[one.name].add(await time_requests())
-                    if only != "times" and number < REACTION_ROUNDS:
-                        samples[one.name].add(await time_reactions())
+                    if only in ("", "reactions") and number < reaction_rounds:
+                        for time_reactions in (time_elections, time_programs, time_postgres):
+                            samples[one.name].add(await time_reactions())
+                    if only != "times" and number < reaction_rounds:
+                        phase = (number + 0.5) / reaction_rounds
+                        samples[one.name].add(await time_databases(phase))
     return {name: one.summarize() for name, one in samples.items()}
 
 
@@ -125,4 +159,4 @@ async def time_write_ms(stub: admin_pb2_grpc.AdminServiceStub, pause_s: float) -
 
 
 def format_table(results: Mapping[str, Mapping[str, object]]) -> str:
-    return format_comparison("coord", results, (*ROWS, *REACTION_ROWS))
+    return format_comparison("coord", results, (*ROWS, *REACTION_ROWS, *DATABASE_ROWS))

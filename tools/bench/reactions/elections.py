@@ -1,0 +1,48 @@
+"""Times the election after the leader of a quiet cluster has frozen."""
+
+import asyncio
+from contextlib import suppress
+from statistics import median
+
+import grpc.aio
+
+from coord.api.v1 import discovery_pb2, discovery_pb2_grpc
+from coord.daemon.local import LocalCluster
+from tools.bench import node_faults
+from tools.bench.cluster import GROUP, start_cluster
+from tools.bench.generators.grpc_client import open_channel
+from tools.bench.reactions.waits import QUIET_S, seconds_until
+from tools.bench.timing import DEFAULT_TIMING
+
+ELECTIONS = 5
+
+
+async def time_elections() -> dict[str, float]:
+    """An idle node has chores once a second, so the faults are spread over a second."""
+    times = []
+    for number in range(ELECTIONS):
+        # A new cluster, because nodes wait longer for a while after one of them has stalled.
+        async with start_cluster(DEFAULT_TIMING.lease) as cluster:
+            times.append(await time_election(cluster, QUIET_S + number / ELECTIONS))
+    return {"election_s": median(times)}
+
+
+async def time_election(cluster: LocalCluster, quiet_s: float) -> float:
+    old = await cluster.leader()
+    other = next(node for node in cluster.nodes.values() if node.name != old)
+    async with open_channel(other.api) as channel:
+        stub = discovery_pb2_grpc.DiscoveryServiceStub(channel)
+        # Any other read would give Raft work, and the cluster would not be quiet.
+        request = discovery_pb2.GetPrimaryRequest(
+            group=GROUP, consistency=discovery_pb2.CONSISTENCY_LOCAL
+        )
+
+        async def is_replaced() -> bool:
+            with suppress(grpc.aio.AioRpcError):
+                return (await stub.GetPrimary(request)).header.leader not in ("", old)
+            return False
+
+        await is_replaced()  # Connects.
+        await asyncio.sleep(quiet_s)
+        async with node_faults.frozen(cluster, [old]):
+            return await seconds_until(is_replaced)
