@@ -95,12 +95,20 @@ def driver_settings(database: str, target: Target) -> dict[str, DriverSettings]:
 
 
 def postgres_url(target: Target) -> str:
-    """The URL that libpq, Django's URL parsers and SQLAlchemy all accept. The latter two take
-    several hosts only in the query, whereas other parsers look for a single one before the path."""
+    """The URL that libpq, Django's URL parsers and SQLAlchemy all accept.
+
+    dj-database-url and SQLAlchemy take only one port before the path, so several addresses are in
+    the query. But Django's HOST and PORT come from before the path, and `dbshell` and settings that
+    assign OPTIONS have nothing else. So the hosts are there too, unless they differ in their ports
+    or one is an IPv6 address.
+    """
     drivers = _for_postgres(target)
     if len(target.addresses) == 1:
         return drivers["psycopg"].text
-    return drivers["sqlalchemy"].text.replace("+psycopg", "", 1)
+    hosts = ",".join(host for host, _ in target.addresses)
+    port, *other_ports = {port for _, port in target.addresses}
+    location = "" if other_ports or ":" in hosts else f"{hosts}:{port}"
+    return drivers["sqlalchemy"].text.replace("+psycopg", "", 1).replace("@", f"@{location}", 1)
 
 
 def _for_postgres(target: Target) -> dict[str, DriverSettings]:

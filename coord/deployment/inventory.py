@@ -45,7 +45,8 @@ class Service:
     requirements: bool = False
     """Whether a requirements.txt among its files is installed."""
     hides_drivers: bool = False
-    """Whether that environment cannot import the agents' database drivers."""
+    """Whether the program brings its own database drivers. That environment then cannot import the
+    agents', and PostgreSQL's URL suits more than their psycopg."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -84,6 +84,8 @@ class Unit:
     environment: PythonEnvironment | None = None
     uses: tuple[str, ...] = ()
     """The databases whose address and password the program gets."""
+    hides_drivers: bool = False
+    """See `inventory.Service`."""
     notes: tuple[str, ...] = ()
     """Risks that the directory shows, each with its remedy. They are the same text on all hosts."""
     options: tuple[str, ...] = field(default=(), repr=False)

@@ -71,10 +71,10 @@ def _former_section(kept: Path, name: str) -> dict[str, Any]:
 
 
 def saw_agent_drivers(directory: Path, name: str) -> bool:
-    """Whether a removed service could import the agents' drivers, so its files may need them."""
+    """Whether a removed service had the agents' drivers and their URL, which its files may need."""
     kept = last_removal(directory, name)
     former = _former_section(kept, name) if kept else {}
-    return bool(former.get("requirements")) and not former.get(HIDE_DRIVERS_KEY)
+    return bool(former) and not former.get(HIDE_DRIVERS_KEY)
 
 
 def restore_settings(edits: Edits, directory: Path, name: str, kind: str) -> None:

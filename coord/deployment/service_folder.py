@@ -176,6 +176,7 @@ class ServiceFolder:
             runs_python=bool(environment) or _runs_python(member.program.command, files),
             environment=environment,
             uses=tuple(uses),
+            hides_drivers=self._service.hides_drivers,
             notes=tuple(python_environment.driver_notes(environment, name)) if environment else (),
         )
 

@@ -99,10 +99,8 @@ def deploy_section(
     lines += [f"{key} = true" for key, file in ROUTER_KEYS.items() if file in service.routers]
     if requirements:
         lines.append("requirements = true  # Install its requirements.txt, if it has one.")
-    if requirements and hides_drivers:
-        lines.append(
-            f"{HIDE_DRIVERS_KEY} = true  # It gets only the database drivers of that list."
-        )
+    if hides_drivers and not service.database:
+        lines.append(f"{HIDE_DRIVERS_KEY} = true  # It brings its own, and gets a URL for those.")
     if package := _PACKAGES.get(service.database):
         lines.append(f"packages = {toml([package])}")
     if service.database:

@@ -9,7 +9,7 @@ from base64 import urlsafe_b64encode
 from contextlib import closing
 from dataclasses import replace
 from hashlib import sha256
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -19,6 +19,7 @@ from psycopg.conninfo import conninfo_to_dict
 import coord
 from coord.deployment.changes import HostChanges
 from coord.deployment.directory import load
+from coord.deployment.driver_settings import Target, postgres_url
 from coord.deployment.new_service import add_service
 from coord.deployment.package import Package
 from coord.deployment.plan import Action, plan_host
@@ -230,6 +231,11 @@ def test_a_service_that_sees_the_agents_driver_beside_its_own_is_told_the_key(sh
     assert told == [True] * bool(other)
 
 
+def test_a_new_program_in_any_language_has_the_key(shop):
+    add_service(shop.directory, NewService(name="job", command=("sleep", "9")), [])
+    assert all(one.hides_drivers for one in load(shop.directory).units("job", "agent").values())
+
+
 def test_a_service_that_returns_with_its_files_keeps_the_agents_drivers(shop):
     shop.write("requirements.txt", "greet\n")
     shop.write("web.py", "")
@@ -354,7 +360,7 @@ def test_a_program_gets_its_own_router_first_and_follows_the_password(shop):
         assert login["password"] == variables["ORDERS_PASSWORD"] == password
         url = variables["DATABASE_URL"]
         # Django's settings take these two from Python's parser, and prefer them to the query.
-        assert (urlsplit(url).hostname, urlsplit(url).port) == (None, None)
+        assert (urlsplit(url).hostname, urlsplit(url).port) == ("127.0.0.2,127.0.0.1", 6432)
         engine = pytest.importorskip("sqlalchemy").create_engine(url)
         arguments = engine.dialect.create_connect_args(engine.url)[1]
         assert {key: arguments[key] for key in login} == login
@@ -362,6 +368,24 @@ def test_a_program_gets_its_own_router_first_and_follows_the_password(shop):
     assert login["host"] == variables["ORDERS_HOST"] == "127.0.0.2,127.0.0.1"
     assert login["sslrootcert"] == variables["ORDERS_CA"] == "/etc/coord-web/ca.crt"
     assert (login["sslmode"], login["port"]) == ("verify-full", "6432,6432")
+
+
+def test_a_service_without_the_key_keeps_the_url_of_earlier_releases(shop):
+    shop.write("agent.d/orders.conf", USES_ORDERS)
+    edit(shop.directory / "deploy.toml", HIDES, "")
+    variables = shop.variables()
+    start, query = variables["DATABASE_URL"].split("?")
+    login = f"orders:{variables['ORDERS_PASSWORD']}"
+    assert start == f"postgresql://{login}@127.0.0.1:6432,127.0.0.2:6432/orders"
+    assert not {"host", "port"} & parse_qs(query).keys()
+
+
+@pytest.mark.parametrize("second", [("fd00::2", 5432), ("b", 5433)])
+def test_addresses_that_django_would_misread_are_only_in_the_query(second):
+    url = postgres_url(Target("orders", [("a", 5432), second], None, True, False, ""))
+    assert urlsplit(url).netloc == "orders@"
+    login = conninfo_to_dict(url)
+    assert (login["host"], login["port"]) == (f"a,{second[0]}", f"5432,{second[1]}")
 
 
 @pytest.mark.parametrize(
@@ -384,7 +408,7 @@ def test_an_address_that_depends_on_one_other_host_is_named(
     assert shop.web(1).notes == ()
     (file,) = (one for one in shop.web().files if one.path.endswith("stock.env"))
     is_list = database == "postgres" and len(hosts) > 1
-    assert (b"@/stock?host=" in file.content) == is_list
+    assert (b"/stock?host=" in file.content) == is_list
 
 
 @pytest.mark.parametrize("name", ["absent", "web"])

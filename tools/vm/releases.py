@@ -35,8 +35,9 @@ def add_service_wheels(release: Path) -> None:
     """Adds the requirements of the guides' Python services, with the manual's commands."""
     write = manual.section("how-to/python-service.md", "## Write the service").block()
     collect = manual.section("how-to/deploy.md", "## Hosts without").block("--requirement")
-    django = manual.section("how-to/django.md", "## Prepare").block(language="text")
-    (release / "requirements.txt").write_text(django)
+    django = manual.section("how-to/django.md", "## Prepare")
+    listed = django.block(language="text") + django.inline("django-environ")
+    (release / "requirements.txt").write_text(listed)
     _run_pip_commands(write + collect + collect.replace("services/visits/", ""), release)
 
 

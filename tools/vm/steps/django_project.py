@@ -75,28 +75,29 @@ async def install(testbed: Testbed) -> None:
     await workstation.run((prepare := guide("## Prepare")).block())
     project = _project(testbed)
     (project / "requirements.txt").write_text(prepare.block(language="text"))
-    _append(project / "mysite/settings.py", prepare.block(language="python"))
+    _append(project / "mysite/settings.py", prepare.block("dj_database_url", "python"))
     (project / "mysite/urls.py").write_text(URLS)
     first = MIGRATION.format(dependencies=[], table="visits")
     (project / "mysite/migrations/0001_visits.py").write_text(first)
     add, deploy = commands(guide("## Deploy it").block())
     await workstation.run(add)
     await run_deploy(testbed, deploy)
-    await workstation.run(guide("## Run migrations").block())
+    await _migrate(testbed, "visits")
     async with under_load(testbed, "a further deploy", SERVICES):
         await require_no_change(testbed, ORDERS.name)
 
 
 async def update(testbed: Testbed) -> None:
-    """Deploy new requirements and a migration; no router may restart."""
+    """Change to django-environ, with a migration; no router may restart."""
     project, routers = _project(testbed), await testbed.run_everywhere(ROUTER_PIDS)
-    _append(project / "requirements.txt", "# The second version.\n")
+    prepare = guide("## Prepare")
+    _append(project / "requirements.txt", f"{prepare.inline('django-environ')}\n")
+    _append(project / "mysite/settings.py", prepare.block("import environ", "python"))
     second = MIGRATION.format(dependencies=[("mysite", "0001_visits")], table="comments")
     (project / "mysite/migrations/0002_comments.py").write_text(second)
     async with under_load(testbed, "update", SERVICES):
         await run_deploy(testbed, guide("## Update it").block().strip())
-        await testbed.workstation.run(guide("## Run migrations").block())
-        await ORDERS.sql(testbed, "TABLE comments")
+        await _migrate(testbed, "comments")
         await run_deploy(testbed)
     require(await testbed.run_everywhere(ROUTER_PIDS) == routers, "a router has restarted")
 
@@ -126,6 +127,14 @@ async def lose_host(testbed: Testbed) -> None:
     async with under_load(testbed, f"switchovers to the new {lost.name}", SERVICES):
         await move_primaries(testbed, lost.name, GROUPS)
     await testbed.healthy_nodes()
+
+
+async def _migrate(testbed: Testbed, table: str) -> None:
+    """`dbshell` must then find the new table. It ignores hosts that are only in OPTIONS."""
+    migrate = guide("## Run migrations").block()
+    await testbed.workstation.run(migrate)
+    shell = migrate.replace("manage.py migrate", "manage.py dbshell -- -v ON_ERROR_STOP=1")
+    await testbed.workstation.run(f"echo 'TABLE {table};' | {shell}")
 
 
 def _project(testbed: Testbed) -> Path:
