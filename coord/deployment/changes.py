@@ -100,7 +100,7 @@ class HostChanges:
             )
         step.install_requirements = False
 
-    def apply(self, step: Step) -> None:
+    def apply(self, step: Step, *, check: bool = True) -> None:
         """Writes the unit's files, and reloads it unless it has to be started or restarted. If an
         agent rejects them, the previous files are put back, so that it can start after a reboot."""
         unit = step.unit
@@ -118,7 +118,8 @@ class HostChanges:
         if unit.kind == "agent":
             try:
                 # An interrupted run may have written files without checking them.
-                if unit.files and (paths or not step.running or step.action > Action.RELOAD):
+                is_changed = paths or not step.running or step.action > Action.RELOAD
+                if check and unit.files and is_changed:
                     self._check_agent(unit)
                 if step.verb == "reload":
                     self.reload_agent(unit)

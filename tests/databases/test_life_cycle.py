@@ -331,6 +331,41 @@ def test_a_change_of_a_password_continues_after_each_interruption(site, monkeypa
     site.assert_replicates()
 
 
+@pytest.mark.databases("mariadb")
+def test_a_deployment_ends_the_old_password_only_once_every_program_has_the_new(site, monkeypatch):
+    del site.servers["n2"]  # With a standby, programs would need a router.
+    coordctl(site.cluster.dir, "init shop 127.0.0.1")
+    site.run("service add orders --database mariadb --port 9")
+    (drop_ins := site.directory / "services/web/agent.d").mkdir(parents=True)
+    uses = "[Service]\nEnvironmentFile=/etc/coord-web/databases/orders.env\n"
+    (drop_ins / "orders.conf").write_text(uses)
+    site.run("service add web --host n1 --host n2=127.0.0.2 -- sleep 600")
+    tolerate_delays(site.directory)
+    separate(site.directory, site.first_port)
+    site.separate_servers()
+    site.run("deploy")
+    old, primary, real = site.secret(), site.run("role web").strip(), Connection.call
+    (standby,) = {"n1", "n2"} - {primary}
+
+    def call(connection, *arguments, **options):
+        if connection.host.name == primary and "restart" in arguments:
+            raise HostError("broken")
+        return real(connection, *arguments, **options)
+
+    with monkeypatch.context() as broken:
+        broken.setattr(Connection, "call", call)
+        for line in ("service password orders application", "deploy"):
+            assert "broken" in site.run(line, 1)
+        site.run(f"deploy --host {standby}")
+    site.sql("SELECT 1", password=old)
+    site.hosts.take_calls()
+    site.run("deploy")
+    assert site.hosts.take_calls("restart") == [f"{primary} restart coord-agent@web.service"]
+    site.sql("SELECT 1")
+    with pytest.raises(SQL_ERRORS, match=REFUSED_LOGIN):
+        site.sql("SELECT 1", password=old)
+
+
 def test_a_lost_directory_is_recovered_with_a_new_ca(site):
     site.deploy()
     password, primary = site.secret(), site.run("role orders")

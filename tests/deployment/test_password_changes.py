@@ -121,9 +121,11 @@ def test_the_record_that_an_earlier_release_has_left_keeps_no_password(shop, nam
 
 
 class Programs:
-    """`api` and `web` run on a and b. Once one member restarts, all with the old password fail."""
+    """`api` and `web` run on a and b. Once one member restarts, all with the old password fail,
+    unless the test is one that `switches` them over."""
 
-    def __init__(self, *, idle_standbys, resumed, broken=""):
+    def __init__(self, *, idle_standbys, resumed, broken="", switches=False):
+        self.switches = switches
         self.status = gate.Status(quorum=True)
         self.members, self.restarted, self.broken = {}, [], broken
         for name in ("api", "web"):
@@ -133,14 +135,21 @@ class Programs:
         self.hosts = [self.host(name, idle_standbys, resumed) for name in "ab"]
 
     def call(self, request, response_type):
-        return self.status if response_type is gate.Status else admin_pb2.RestartGroupResponse()
+        if response_type is gate.Status:
+            return self.status
+        moves = self.switches and self.members[request.group, request.members[0]].slots
+        return admin_pb2.RestartGroupResponse(steps=[{"method": "switchover"}] * bool(moves))
+
+    def switch_over(self, group, slot):
+        self.restarted.append((group, "switchover"))
+        self.members[group, "b"].slots.append(self.members[group, "a"].slots.pop())
 
     def host(self, name, idle_standbys, resumed):
         def call(function, *words, payload=None):
             if "restart" in words:
                 self.restarted.append((words[-1].split("@")[1].removesuffix(".service"), name))
                 for key, member in self.members.items():
-                    works = key in self.restarted and key[0] != self.broken
+                    works = self.switches or (key in self.restarted and key[0] != self.broken)
                     member.health = 0 if works else types_pb2.HEALTH_FAILED
 
         plan = HostPlan(Host(name, name, ()))
@@ -156,6 +165,7 @@ class Programs:
 
     def deploy(self):
         cluster, console = SimpleNamespace(timeout_ms=60_000, compare_settings=list), Mock()
+        cluster.switch_over = self.switch_over
         health = gate.HealthGate(cluster, console)
         health.client = lambda: self
         health.begin(self.members)
@@ -175,6 +185,12 @@ def test_no_service_is_awaited_before_it_has_the_password(clock, idle_standbys, 
     programs.deploy()
     assert sorted(programs.restarted) == sorted(programs.members)
     assert programs.restarted[0][1] == "b"
+
+
+def test_all_services_switch_over_before_a_former_primary_restarts(clock):
+    programs = Programs(idle_standbys=True, resumed=False, switches=True)
+    programs.deploy()
+    assert [what for _, what in programs.restarted] == ["b", "b", *["switchover"] * 2, "a", "a"]
 
 
 def test_a_service_that_fails_keeps_no_other_from_its_password(clock):

@@ -1,6 +1,6 @@
 """Deploys one unit at a time: the nodes, the cluster's settings, the agents, and the routers."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -129,7 +129,8 @@ class Rollout:
         """Stops waiting for broken programs, which would hold up their own repair."""
         self._stop_protecting(self._exempt)
         for host, step in self._needed("agent"):
-            if step.running and host.program_exits(step.unit) >= EXITS_MAX:
+            is_awaited = step.running and step.unit.group not in self._exempt
+            if is_awaited and host.program_exits(step.unit) >= EXITS_MAX:
                 self._gate.members.difference_update(step.members)
 
     def _stop_protecting(self, groups: set[str]) -> None:
@@ -154,20 +155,21 @@ class Rollout:
             self._say(task, f"installing the requirements of {task.step.unit.instance}")
             task.host.install_requirements(task.step)
 
-    def _apply(self, task: Task) -> None:
+    def _apply(self, task: Task, *, check: bool = True) -> None:
         self._prepare(task.host)
         self._install_requirements(task)
         verb = "reloading" if task.step.verb == "reload" else "writing the files of"
         self._say(task, f"{verb} {task.step.unit.name}")
-        task.host.apply(task.step)
+        task.host.apply(task.step, check=check)
 
-    def _restart(self, task: Task) -> None:
-        self._say(
-            task, f"{'restarting' if task.step.running else 'starting'} {task.step.unit.name}"
-        )
-        if task.step.unit.sdk and self._gate.look():
-            self._gate.note_restart(task.step.members)
-        task.host.restart(task.step)
+    def _restart(self, *tasks: Task) -> None:
+        for task in tasks:
+            verb = "restarting" if task.step.running else "starting"
+            self._say(task, f"{verb} {task.step.unit.name}")
+        joining = [name for _, step in tasks if step.unit.sdk for name in step.members]
+        if joining and self._gate.look():
+            self._gate.note_restart(joining)
+        _on_all_hosts(tasks, lambda task: task.host.restart(task.step))
 
     def _await(self, tasks: list[Task], **options: Any) -> None:
         """Passes the gate with these units, which have to work from now on."""
@@ -386,14 +388,17 @@ class Rollout:
 
     def _pass_password_on(self, tasks: list[Task]) -> None:
         """Restarts the programs that need nothing but a new password. Each may fail until then, so
-        no service waits for another, and one that fails keeps no other from its restart."""
+        no service waits for another, and one that fails keeps no other from its restart. Members
+        that do no work restart together, and primaries hand over before any of them restarts."""
         if not tasks:
             return
         gate, groups = self._gate, {step.unit.group for _, step in tasks}
         self._stop_protecting({s.unit.group for _, s in self._tasks if not s.unit.database})
         gate.wait()
         waiting = [t for t in tasks if t.step.verb != "reload" or self._has_problem(t.step)]
-        failure: CoordError | None = None
+        # No other agent could reject files that it has accepted with the old password.
+        upgraded = [host for host in self._hosts if host.plan.install]
+        failures: list[CoordError] = []
 
         def is_at_work(task: Task) -> bool:
             is_idle = task.step.unit.idle_standbys and not self._owns(task.step)
@@ -405,24 +410,31 @@ class Rollout:
             own = (name for name in done if name[0] == task.step.unit.group)
             return [*filter(None, map(gate.member_problem, own))] if is_at_work(task) else []
 
+        def can_stop(task: Task) -> bool:
+            try:
+                self._hand_over(task, [])
+            except CoordError as error:
+                if not gate.look() or (is_at_work(task) and self._owns(task.step)):
+                    failures.append(error)
+                    return False
+            return True
+
         while waiting:
             self._watch(
                 [task for task in tasks if task not in waiting],
                 also=lambda: obstacles(waiting[0]) if all(map(obstacles, waiting)) else [],
             )
-            ready = (task for task in waiting if not obstacles(task))
-            waiting.remove(task := min(ready, key=lambda t: (is_at_work(t), self._owns(t.step))))
-            try:
-                if is_at_work(task):
-                    self._hand_over(task, [])
-            except CoordError as error:
-                if not gate.look() or (is_at_work(task) and self._owns(task.step)):
-                    failure = failure or error
-                    continue
-            self._apply(task)
-            self._restart(task)
-        if failure:
-            raise failure
+            ready = [task for task in waiting if not obstacles(task)]
+            idle = [task for task in ready if not is_at_work(task)]
+            ready.sort(key=lambda task: not self._owns(task.step))
+            # Otherwise one member of each service, which is its primary only if no other is left.
+            chosen = idle or [*{task.step.unit.group: task for task in ready}.values()]
+            waiting[:] = [task for task in waiting if task not in chosen]
+            stopping = idle or [*filter(can_stop, chosen)]
+            _on_all_hosts(stopping, lambda task: self._apply(task, check=task.host in upgraded))
+            self._restart(*stopping)
+        if failures:
+            raise failures[0]
         self._await(tasks, also=lambda: map(gate.why_no_primary, groups), hold_s=CHECKS_S)
         for host, step in tasks:
             host.finish(step)
@@ -598,8 +610,10 @@ class Rollout:
                 f"the new version fails on {one.host.name}" for one in untried if fails(one)
             )
 
+        # A primary with the old password is nothing to go back to, and other services are waiting.
+        hold_s = 0 if group in self._exempt else CHECKS_S
         try:
-            gate.wait(failures, hold_s=CHECKS_S, hopeless=lambda: any(failures()))
+            gate.wait(failures, hold_s=hold_s, hopeless=lambda: any(failures()))
         except NotHealthy as error:
             suspects = [other for other in untried if fails(other) or self._has_problem(other.step)]
             if not (untried and (suspects or any(failures()))) or gate.member(name).state != "live":
@@ -653,6 +667,18 @@ class Rollout:
         ]
         ready = not standbys or any(not member.ineligible for member in standbys)
         return "" if ready else f"no standby of {group} can take over yet"
+
+
+def _on_all_hosts(tasks: Sequence[Task], action: Callable[[Task], None]) -> None:
+    """The hosts work at the same time, and each takes its tasks in order."""
+
+    def work(host: HostChanges) -> None:
+        for task in tasks:
+            if task.host is host:
+                action(task)
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(work, dict.fromkeys(task.host for task in tasks)))
 
 
 def _changed_paths(step: Step) -> set[str]:
