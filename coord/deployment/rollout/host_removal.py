@@ -83,9 +83,12 @@ class HostRemoval:
             self._connect()
             self._lost = find_lost(site, gate, self._others)
             if not self._deploys and self._survey is None:
-                if delete_data and (left := self._left_data()):
-                    raise CoordError(f"{name} is already removed, and nothing was deleted: {left}")
                 lines = [f"Nothing to change: {name} is already removed."]
+                if delete_data and (left := self._left_data()):
+                    left = f"nothing was deleted: {left}"
+                    if self._answers and not dry_run:  # Only then are data known to stay.
+                        raise CoordError(f"{name} is already removed, and {left}")
+                    lines.insert(0, f"warning: {left}")
                 return {"host": name, "dry_run": dry_run, "changed": False, "lines": lines}
             self._check(gate)
             plan = self._plan(gate, delete_data=delete_data)
