@@ -152,6 +152,13 @@ class ServerDriver(DatabaseDriver):
     """Why the last `_require_port` failed; empty if it passed."""
 
     @abstractmethod
+    def position(self) -> int | None:
+        """The member's `progress`, as last read from the server. Must not block."""
+
+    async def progress(self) -> int | None:
+        return self.position()
+
+    @abstractmethod
     def client_sockets(self) -> dict[int, ClientSocket]:
         """The clients' connections. Blocks. Raises OSError or ValueError."""
 

@@ -53,6 +53,7 @@ class _Status:
     warnings: tuple[StatusWarning, ...]
     failover_quorum: int
     is_replaceable: bool
+    position: int | None
 
     @classmethod
     def of(cls, driver: ServerDriver, now: NodeMs) -> Self:
@@ -64,6 +65,7 @@ class _Status:
             driver.warnings(),
             driver.failover_quorum(),
             driver.is_replaceable(),
+            driver.position(),
         )
 
 
@@ -170,7 +172,7 @@ class DriverThread(DatabaseDriver):
         )
 
     async def progress(self) -> int | None:
-        return await self._call(self._driver.progress)
+        return self._status.position
 
     async def startup_progress(self) -> object:
         if self._disk.rule.stalled:  # The start timeout must not restart the server.

@@ -13,7 +13,7 @@ from coord.agent.databases.lineage.rules import Acks, PromotionStep
 from coord.agent.databases.lineage.tracker import DEMOTED_MS, REFRESH_MS, LineageTracker
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.settings import SynchronousMode
-from coord.api.v1 import admin_pb2, member_pb2
+from coord.api.v1 import admin_pb2, member_pb2, types_pb2
 from coord.core.commands import Ending, RaiseLevel, Transfer
 from coord.core.fsm.restore import restore_state
 from coord.core.planning.ranking import FAILED, Report
@@ -87,6 +87,36 @@ async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path
         assert (str(record.position), str(record.confirmed)) == ("0-1-9", "0-1-8")
         assert record.promotable == ("a", "b")
         assert len(env.node.state.requests) == requests
+
+
+async def test_the_owner_is_asked_for_once_in_each_term(serving, tmp_path):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        record = group.client
+        asked = record.client.primary = AsyncMock(wraps=record.client.primary)
+
+        async def owner():
+            found = await record.owner(await record.read())
+            return found and (found.address, found.term)
+
+        assert [await owner(), await owner()] == [("a:1", group.term)] * 2
+        assert asked.call_count == 1
+        ending = Ending(handle=group.stored.slots[0].owner, cause=Cause.CLOSED)
+        env.node.apply(Transfer(endings=(ending,)))
+        assert await owner() == ("b:1", 2)
+
+
+@pytest.mark.parametrize("header", [{"cluster_uid": "other"}, {"raft_term": 2}])
+async def test_the_owner_is_asked_for_again_if_the_term_may_have_recurred(
+    serving, tmp_path, header
+):
+    async with serving() as env:
+        record = (await Group(env, tmp_path).start()).client
+        assert (await record.owner(await record.read())).member == "a"
+        response = await record._send(member_pb2.HeirsRequest(group="g"), False)
+        response.header.MergeFrom(types_pb2.ResponseHeader(**header))
+        record.client.primary = AsyncMock(return_value=None)
+        assert await record.owner(record._record_from_proto(response)) is None
 
 
 async def test_a_list_with_an_unknown_outcome_is_repeated_as_one_request(serving, tmp_path):

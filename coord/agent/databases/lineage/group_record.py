@@ -21,7 +21,7 @@ from coord.agent.worker_loop import on_agent_loop
 from coord.api.v1 import discovery_pb2, member_pb2, types_pb2
 from coord.api.v1.member_pb2_grpc import MemberServiceStub
 from coord.client.discovery import Client, Response
-from coord.client.records import MemberStatus
+from coord.client.records import MemberStatus, Primary
 from coord.client.transport.channel import OPTIONS
 from coord.client.transport.pool import ChannelPool
 from coord.client.transport.refusals import Refusals
@@ -105,6 +105,11 @@ class GroupRecord:
         self._sequence = 0
         """Numbers the writes of the lineage, so that a delayed one cannot replace a later one. It
         only grows, and is at least the highest number that a response has shown."""
+        self._leadership: object = None
+        """The cluster and the Raft term of the last response. A cluster that was set up anew, or
+        rolled back, may grant a term again."""
+        self._owner: tuple[object, Primary | None] = (None, None)
+        """The `_leadership` at which a node was last asked for the owner, and its answer."""
         self._group = identity.group
         self._clock = clock
         self._rng = SystemRandomSource()
@@ -128,6 +133,14 @@ class GroupRecord:
     async def read(self) -> GroupState:
         """A linearizable read of the group's state."""
         return await self._call(member_pb2.HeirsRequest(group=self._group))
+
+    async def owner(self, group_state: GroupState) -> Primary | None:
+        """The owner as of the `read` that has just returned this state, or a later one. The member
+        and address of a term never change, so they are asked for once. Its `state` may be old."""
+        asked_at, owner = self._owner
+        if not (owner and owner.term == group_state.owner_term and asked_at == self._leadership):
+            self._owner = _, owner = self._leadership, await self.client.primary(self._group)
+        return owner
 
     async def members(self) -> Sequence[types_pb2.Member]:
         """A linearizable read of the members, with their diagnostics."""
@@ -201,6 +214,7 @@ class GroupRecord:
     def _record_from_proto(self, response: member_pb2.HeirsResponse) -> GroupState:
         promotable, stored = tuple(response.heirs), response.lineage
         self.failsafe.promotable = promotable
+        self._leadership = response.header.cluster_uid, response.header.raft_term
         self.has_lineage = response.HasField("lineage")
         if stored.sequence > self._sequence:
             self._sequence = stored.sequence + SEQUENCE_GAP

@@ -209,7 +209,7 @@ class SemisyncDriver(ServerDriver):
     async def startup_progress(self) -> object:
         return await self._health.startup_progress()
 
-    async def progress(self) -> int | None:
+    def position(self) -> int | None:
         if self._progress is None:
             return self._context.bootstrap.progress
         return max(self._progress, HAS_DATA)

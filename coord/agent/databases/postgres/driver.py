@@ -204,7 +204,7 @@ class PostgresDriver(ServerDriver):
         login = filter(None, [self._health.warning])
         return (*login, *self._archive.warnings, *own, *self.volumes.warnings)
 
-    async def progress(self) -> int | None:
+    def position(self) -> int | None:
         if self._monitor and self._monitor.progress is not None:
             return self._monitor.progress
         return self._unadopted.checkpoint if self._unadopted else self._bootstrap.progress

@@ -43,10 +43,6 @@ class Context:
         """Changes files in the order of the calls, in a thread: fsync should delay no other job."""
         await asyncio.get_running_loop().run_in_executor(self._writer, change)
 
-    async def other_members(self) -> list[str]:
-        members = await self.group_record.client.members(self.identity.group)
-        return [one.member for one in members if one.member != self.identity.id]
-
 
 class Monitor:
     """Periodic jobs. Each has its own task, so that one that waits delays no other."""

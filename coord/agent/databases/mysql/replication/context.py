@@ -123,7 +123,7 @@ class Context:
     async def source(self, group_state: GroupState) -> Source | None:
         """Return the primary, if it is another member. One that is still being promoted does not
         count: it may have to fetch transactions from this very server."""
-        primary = await self.group_record.client.primary(self.group)
+        primary = await self.group_record.owner(group_state)
         if primary is None or primary.member == self.member:
             return None
         state = await self.control.read(primary.address)

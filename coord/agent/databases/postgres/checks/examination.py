@@ -9,6 +9,7 @@ import asyncio
 import os
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -22,7 +23,7 @@ from coord.agent.databases.checks.examination import (
     replaced_binary,
 )
 from coord.agent.databases.postgres.checks.admission import PostgresAdmissions
-from coord.agent.databases.postgres.checks.logins import LoginReader
+from coord.agent.databases.postgres.checks.logins import RULES, LoginReader, Rule
 from coord.agent.databases.postgres.checks.unlogged import UnloggedTables
 from coord.agent.databases.postgres.config import parameters
 from coord.agent.databases.postgres.config.conf_syntax import to_int
@@ -70,9 +71,7 @@ WHERE NOT temporary AND restart_lsn IS NOT NULL AND to_jsonb(slot) ->> 'invalida
 ORDER BY 1, 2"""
 """Those that a primary's consumers use, and those with which they could go on at a standby."""
 DATABASES: Final = "SELECT oid::text, datname FROM pg_database WHERE NOT pg_is_in_recovery()"
-RULES: Final = """
-SELECT line_number, type, database, user_name, address, netmask, auth_method
-FROM pg_hba_file_rules"""
+LOADED: Final = "SELECT extract(epoch FROM pg_conf_load_time()), pg_backend_pid()"
 
 
 class Line(NamedTuple):
@@ -105,7 +104,10 @@ class Examiner:
         self._programs = programs
         self._session = SqlSession(server)
         self.admissions = PostgresAdmissions(server, self._session)
-        self._logins = LoginReader(self._session)
+        self._logins = LoginReader()
+        self._running: tuple[object, dict[str, Parameter]] = (None, {})
+        """The parameters as last read, after all that they depend on: the session, its last
+        reload, and the lines of the files."""
         self._unlogged = UnloggedTables(server.data)
         self._used: set[str] = set()
         """The existing slots that were ever seen in use, so that one still counts while its
@@ -113,15 +115,21 @@ class Examiner:
 
     async def run(self) -> Examination:
         """Raises CoordError or OSError."""
-        update = await asyncio.to_thread(self._check_programs)
+        ((loaded_at, pid),) = await self._session.query(LOADED)
         lines = [Line(*row) for row in await self._session.query(FILES)]
-        running = {row[0].lower(): Parameter(*row) for row in await self._session.query(PARAMETERS)}
-        rules = await self._session.query(RULES)
-        found = await asyncio.to_thread(self._examine, lines, running, rules)
+        if (causes := (pid, loaded_at, lines)) != self._running[0]:
+            rows = await self._session.query(PARAMETERS)
+            self._running = causes, {row[0].lower(): Parameter(*row) for row in rows}
+        rules = [Rule(*row) for row in await self._session.query(RULES)]
+        examine = partial(self._examine, lines, self._running[1], rules)
+        update, found, unlogged = await asyncio.to_thread(
+            lambda: (self._check_programs(), examine(), self._unlogged.databases())
+        )
         if update:
             pending = None if found.pending is None else (*found.pending, SERVER_BINARY)
             found = replace(found, pending=pending, warnings=(*found.warnings, update))
-        return replace(found, logins=await self._logins.read(), resources=await self._resources())
+        logins = await self._logins.read(rules, loaded_at)
+        return replace(found, logins=logins, resources=await self._resources(unlogged))
 
     def _check_programs(self) -> StatusWarning | None:
         if self._programs.in_use():
@@ -139,7 +147,8 @@ class Examiner:
             "coordctl restart GROUP --pending",
         )
 
-    async def _resources(self) -> tuple[str, ...]:
+    async def _resources(self, oids: set[str]) -> tuple[str, ...]:
+        """`oids`: the databases whose unlogged tables have rows."""
         slots = await self._session.query(SLOTS)
         self._used = {name for _, name, used in slots if used or name in self._used}
         resources = [
@@ -147,7 +156,7 @@ class Examiner:
             for kind, name, _ in slots
             if name in self._used and not MEMBER_SLOT.fullmatch(name)
         ]
-        if oids := await asyncio.to_thread(self._unlogged.databases):
+        if oids:
             names = sorted(
                 name for oid, name in await self._session.query(DATABASES) if oid in oids
             )
@@ -155,7 +164,7 @@ class Examiner:
         return tuple(resources)
 
     def _examine(
-        self, lines: list[Line], running: Mapping[str, Parameter], rules: list[tuple[object, ...]]
+        self, lines: list[Line], running: Mapping[str, Parameter], rules: list[Rule]
     ) -> Examination:
         server, overrides = self._server, self._overrides()
         limits = {name: to_int(overrides[name]) for name in parameters.LIMITS}
@@ -164,7 +173,7 @@ class Examiner:
         settings |= quorum_setting(server.settings.synchronous_quorum)
         settings["pg_hba.conf"] = _describe_rules(rules, server.settings.role)
         errors = [f"{line.file}, line {line.number}" for line in _invalid(lines, running)]
-        errors += [f"pg_hba.conf, line {rule[0]}" for rule in rules if rule[1] is None]
+        errors += [f"pg_hba.conf, line {rule.line}" for rule in rules if rule.kind is None]
         errors += [] if lines else ["postgresql.conf, which it cannot read"]
         if errors:
             remedy = f": correct the error in {errors[0]}"
@@ -258,12 +267,12 @@ def _compared(running: Mapping[str, Parameter]) -> dict[str, str]:
     return found
 
 
-def _describe_rules(rules: list[tuple[object, ...]], role: str) -> str:
+def _describe_rules(rules: list[Rule], role: str) -> str:
     """A digest of the rules for clients on other hosts. Those for replication and for the agent
     often name only the other members. The methods' options are left out: they may be secret."""
     kept = [
         (kind, databases, users, *rest)
-        for _, kind, databases, users, *rest in rules
+        for _, kind, databases, users, *rest, _, _ in rules
         if kind not in (None, "local") and databases != ["replication"] and users != [role]
     ]
     digest = sha256(repr(kept).encode()).hexdigest()[:6]

@@ -6,12 +6,11 @@ from itertools import product
 from typing import Final, NamedTuple
 
 from coord.agent.databases.checks.logins import EVERYWHERE, Hosts, login_rules, network
-from coord.agent.databases.postgres.server.session import SqlSession
 from coord.api.v1.types_pb2 import AddressRule, LoginRules
 
 # With ident, the router's host vouches for every caller as the user that runs HAProxy.
 RULES: Final = """
-SELECT line_number, type, database, user_name, address, netmask,
+SELECT line_number, type, database, user_name, address, netmask, auth_method,
     auth_method IN ('trust', 'ident') AND coalesce(options::text, '') !~ 'clientcert=verify',
     type IS NULL OR error IS NOT NULL AND error !~ 'cannot match'
 FROM pg_hba_file_rules"""
@@ -32,6 +31,7 @@ class Rule(NamedTuple):
     users: list[str]
     address: str
     mask: str | None
+    method: str
     no_secret: bool
     invalid: bool
 
@@ -67,8 +67,7 @@ class LoginReader:
     """The server shows only the file, not the rules that it has loaded. So a rule counts from when
     it is written until the server has loaded a valid file without it."""
 
-    def __init__(self, session: SqlSession) -> None:
-        self._session = session
+    def __init__(self) -> None:
         self._hosts = Hosts()
         self._loaded: list[Rule] | None = None
         """The rules that the server is taken to use: those in the file at the first `read`, or at
@@ -76,10 +75,8 @@ class LoginReader:
         self._loaded_at: object = None
         """pg_conf_load_time() at the last `read`. A change shows a reload."""
 
-    async def read(self) -> LoginRules:
-        """Raises Unavailable."""
-        loaded_at = await self._session.query("SELECT extract(epoch FROM pg_conf_load_time())")
-        lines = [Rule(*row) for row in await self._session.query(RULES)]
+    async def read(self, lines: list[Rule], loaded_at: object) -> LoginRules:
+        """`lines`: those of RULES, read after `loaded_at`."""
         written = [rule for rule in lines if rule.kind in TRANSPORTS]
         valid = lines and not any(rule.invalid for rule in lines)
         if self._loaded is None or (valid and loaded_at != self._loaded_at):

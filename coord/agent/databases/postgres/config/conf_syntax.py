@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -74,16 +75,22 @@ def read_assignments(file: Path, parents: tuple[Path, ...] = ()) -> Iterator[Ass
     if file in parents or len(parents) > MAX_INCLUDE_DEPTH:
         return
     try:
-        lines = read_text(file).split("\n")
+        text = read_text(file)
     except OSError:
         return
-    for name, value in filter(None, map(parse_line, lines)):
+    for name, value in _parse(text):
         if name not in INCLUDES:
             yield Assignment(name, value, file)
         elif not is_agent_include(name, value):
             target = file.parent / value
             for one in sorted(target.glob("[!.]*.conf")) if name == "include_dir" else [target]:
                 yield from read_assignments(one, (*parents, file))
+
+
+@lru_cache(maxsize=16)
+def _parse(text: str) -> tuple[tuple[str, str], ...]:
+    """Cached, because the same files are read several times a second."""
+    return tuple(filter(None, map(parse_line, text.split("\n"))))
 
 
 def is_agent_include(name: str, value: str) -> bool:

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from coord.agent.databases.postgres.monitor import Context
 from coord.agent.databases.postgres.server.session import SqlSession
-from coord.agent.databases.postgres.server.state import TIMELINE
+from coord.agent.databases.postgres.server.state import STATE, ServerState
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.sessions.cancelled_commits import CancelledCommits, Sample
 from coord.agent.databases.sessions.client_sockets import ClientSocket, client_sockets
@@ -49,8 +49,7 @@ class PostgresCancellations(CancelledCommits):
 
     async def _position(self) -> History:
         ((position,),) = await self._server.query(END_OF_RECORD)
-        ((timeline, history_file),) = await self._server.query(TIMELINE)
-        return History.postgres(timeline, position, history_file)
+        return ServerState(*(await self._server.query(STATE))[0]).history_at(position)
 
     async def _sockets(self, sessions: Set[int]) -> dict[int, ClientSocket]:
         port = self._server.settings.port

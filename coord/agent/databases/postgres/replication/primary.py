@@ -367,6 +367,7 @@ class PrimaryMonitor(Monitor):
         self._stalled = self._stalls.update(self._context.clock.node_ms(), waits)
         self._report_commits(connected)  # The next steps may have to wait for the coordinator.
         await self._verify()
+        awaited = self._awaited
         try:
             await self._update_without_leaving(state.applied_lsn, streaming)
         except ConfigError as error:
@@ -377,7 +378,8 @@ class PrimaryMonitor(Monitor):
                 self._server.signal(signal.SIGQUIT)
             raise
         self._warn(ReplicationCode.SYNC_SETTINGS_OVERRIDDEN, "")
-        await self._server.query(WAKE_COMMITS)
+        if waits or self._awaited != awaited:
+            await self._server.query(WAKE_COMMITS)
         blocked = self._report_commits(connected)
         self._warn(
             ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)

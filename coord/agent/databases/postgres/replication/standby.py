@@ -102,6 +102,8 @@ class StandbyMonitor(Monitor):
         self._upstream: Upstream | None = None
         """The result of the last query of the primary; None if there was no open one. The status
         uses it for RECENT_MS."""
+        self._settings: tuple[float, verify.EffectiveSettings] | None = None
+        """The time of a reload, and the server's settings as read after it."""
         self._mismatch = ""
         """How the server's settings differ from the agent's. Empty unless `_mismatches` is over
         1."""
@@ -120,6 +122,8 @@ class StandbyMonitor(Monitor):
         streams, or has nothing more to read."""
         self._needed_since_ms: NodeMs | None = None
         """Since when a new primary has had no standby, while replay is held up here."""
+        self._limits: dict[str, int] = {}
+        """The server's own, which only a restart changes. Empty until they are read."""
         self._lag = ReplayLag()
         self._slots_due_ms = NodeMs(0)
         self._recovery = RecoveryProgress(context.server.data)
@@ -194,8 +198,9 @@ class StandbyMonitor(Monitor):
             self.fence()
             return
         self._report(state)
-        await self._verify_settings()
-        if reason := await self._server.insufficient_limits():
+        await self._verify_settings(state.loaded_at_s)
+        self._limits = self._limits or await self._server.read_limits()
+        if reason := self._server.insufficient_limits(self._limits):
             self._context.restart(reason)
 
     def _check_recovery(self, error: CoordError) -> None:
@@ -210,7 +215,7 @@ class StandbyMonitor(Monitor):
         elif self.stalled and self.candidate:
             self._restart("it cannot open read-only")
 
-    async def _verify_settings(self) -> None:
+    async def _verify_settings(self, loaded_at_s: float) -> None:
         server = self._server
         if self._address is None:  # agent.toml may have changed.
             address = "" if server.keeps_upstream else await server.followed()
@@ -219,8 +224,9 @@ class StandbyMonitor(Monitor):
         if server.keeps_upstream:
             return
         nosync = server.settings.nosync and server.settings.synchronous_mode != SynchronousMode.OFF
-        settings = await verify.read_settings(self.session)
-        mismatch = settings.standby_mismatch(
+        if self._settings is None or self._settings[0] != loaded_at_s:
+            self._settings = loaded_at_s, await verify.read_settings(self.session)
+        mismatch = self._settings[1].standby_mismatch(
             self._context.identity.id, self._address, nosync=nosync
         )
         self._mismatches = self._mismatches + 1 if mismatch else 0
@@ -311,7 +317,7 @@ class StandbyMonitor(Monitor):
         if reason := eligibility.check_system_identifier(context, group_state):
             self._restart(reason)
             return None
-        owner = await context.group_record.client.primary(context.identity.group)
+        owner = await context.group_record.owner(group_state)
         self._answered_ms = context.clock.node_ms()
         if owner is not None and owner.member == context.identity.id:
             if self.stalled and self._server.marked(Flag.REWIND):
@@ -457,7 +463,8 @@ class StandbyMonitor(Monitor):
             return
         self._slots_due_ms = now + scaled(SLOTS_CYCLE_MS)
         ((server.sets_sender_timeout[address],),) = await self._remote.query(SETS_SENDER_TIMEOUT)
-        members = await context.other_members()
+        listed = await context.group_record.members()
+        members = [one.id for one in listed if one.id != context.identity.id]
         local = await slots.maintain_member_slots(self.session, members, standby=True)
         remote = await slots.read_slots(self._remote)
         await slots.mirror_slots(self.session, local, remote, self._releasable(own.applied_lsn))

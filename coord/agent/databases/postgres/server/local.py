@@ -298,13 +298,16 @@ class Server:
             if pid := postmaster_pid(self.data):
                 os.kill(pid, number)
 
-    async def insufficient_limits(self) -> str:
+    async def read_limits(self) -> dict[str, int]:
+        query = "SELECT name, current_setting(name)::int FROM unnest(%s::text[]) name"
+        return dict(await self.query(query, list(LIMITS)))
+
+    def insufficient_limits(self, running: dict[str, int]) -> str:
         """Why this standby must restart before it can replay further WAL; empty if it need not."""
         required = self.configuration.required_limits()
-        query = "SELECT name, current_setting(name)::int FROM unnest(%s::text[]) name"
         return "; ".join(
             f"{name} is {value} here but {required[name]} on the primary"
-            for name, value in await self.query(query, list(LIMITS))
+            for name, value in running.items()
             if value < required.get(name, 0)
         )
 

@@ -24,9 +24,10 @@ WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
 themselves."""
 
 # A standby's timeline is that of its newest segment: pg_control trails until the next restartpoint.
-# It is read after the positions, because History tolerates only a timeline that is too new.
-POSITIONS: Final = f"""
-SELECT pg_is_in_recovery(),
+# History tolerates only a timeline that is too new. So `newest` selects from `positions`, which
+# makes the server read those first.
+STATE: Final = f"""
+WITH positions AS MATERIALIZED (SELECT pg_is_in_recovery() AS standby,
     ((CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn()
         ELSE pg_current_wal_flush_lsn() END) - '0/0')::bigint,
     CASE WHEN pg_is_in_recovery() THEN (pg_last_wal_receive_lsn() - '0/0')::bigint END,
@@ -36,20 +37,21 @@ SELECT pg_is_in_recovery(),
     coalesce((SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'), ''),
     current_setting('restore_command') <> '',
     (pg_stat_file('{Flag.REWIND}', true)).size IS NOT NULL,
-    coalesce(extract(epoch FROM now() - pg_last_xact_replay_timestamp()) * 1000, 0)::bigint"""
-TIMELINE: Final = """
-WITH newest AS MATERIALIZED (SELECT left(CASE WHEN pg_is_in_recovery()
-    THEN (SELECT max(name COLLATE "C") FROM pg_ls_dir('pg_wal') name WHERE name ~ '^[0-9A-F]{24}$')
-    ELSE pg_walfile_name(pg_current_wal_lsn()) END, 8) AS id)
-SELECT ('x' || id)::bit(32)::int,
-    coalesce(pg_read_file('pg_wal/' || id || '.history', 0, 1000000, true), '')
-FROM newest"""
+    coalesce(extract(epoch FROM now() - pg_last_xact_replay_timestamp()) * 1000, 0)::bigint),
+newest AS MATERIALIZED (SELECT left(CASE WHEN pg_is_in_recovery()
+    THEN (SELECT max(name COLLATE "C") FROM pg_ls_dir('pg_wal') name
+        WHERE name ~ '^[0-9A-F]{{24}}$' AND standby)
+    ELSE pg_walfile_name(pg_current_wal_lsn()) END, 8) AS id FROM positions)
+SELECT positions.*, ('x' || id)::bit(32)::int,
+    coalesce(pg_read_file('pg_wal/' || id || '.history', 0, 1000000, true), ''),
+    extract(epoch FROM pg_conf_load_time())::float8
+FROM positions, newest"""
 IDENTIFIER: Final = "SELECT system_identifier FROM pg_control_system()"
 
 
 @dataclass(frozen=True, slots=True)
 class ServerState:
-    """The fields are in the order of the columns of POSITIONS and TIMELINE."""
+    """The fields are in the order of the columns of STATE."""
 
     in_recovery: bool
     applied_lsn: int
@@ -68,6 +70,8 @@ class ServerState:
     """The age of the last commit that was replayed."""
     timeline: int
     history_file: str
+    loaded_at_s: float = 0
+    """When the session last read the configuration files. Only that changes its settings."""
 
     @property
     def stored_lsn(self) -> int:
@@ -116,9 +120,7 @@ class ServerState:
 
 
 async def read_state(session: SqlSession) -> ServerState:
-    (positions,) = await session.query(POSITIONS)
-    (timeline,) = await session.query(TIMELINE)
-    return ServerState(*positions, *timeline)
+    return ServerState(*(await session.query(STATE))[0])
 
 
 async def read_final_state(session: SqlSession) -> ServerState:
