@@ -153,14 +153,12 @@ async def _refuse_unusable_virtual_ips(agent_config: AgentConfig) -> None:
         running = await ask(str(agent_config.socket), "status")
     except CoordError:
         return
-    troubles = {
-        f"{entry['group']}/{entry['member']}": entry.get("trouble") or ""
-        for entry in running.get("members", [])
-    }
+    members = _by_name(running.get("members", []))
     problems = []
     for name, found in faults.items():
+        trouble = members.get(name, {}).get("trouble") or ""
         # A member that already suffers from one of them loses nothing, and may need an upgrade.
-        if not any(fault and fault in troubles.get(name, "") for fault in found):
+        if not any(fault and fault in trouble for fault in found):
             problems += [f"  {name}: {fault}" for fault in found if fault]
     if problems:
         raise ConfigError(
@@ -306,9 +304,8 @@ async def _print_pending_settings(socket: str, state: dict[str, Any]) -> None:
         await asyncio.sleep(POLL_S)
         with suppress(Unavailable):
             state = await ask(socket, "status")
-    for entry in state.get("members", []):
+    for name, entry in _by_name(state.get("members", [])).items():
         if pending := entry.get("restart_needed"):
-            name = f"{entry['group']}/{entry['member']}"
             echo(
                 f"warning: {name}: these settings take effect when the service restarts: {pending}"
             )
@@ -351,9 +348,8 @@ def reinit(
         if not yes:
             action = "DELETE" if discard else "Set aside"
             click.confirm(f"{action} the data in {database.data} and clone {primary}?", abort=True)
-            primary = asyncio.run(
-                _find_clone_source(identity)
-            )  # The prompt may have taken a while.
+            # The prompt may have taken a while.
+            primary = asyncio.run(_find_clone_source(identity))
         if files.entries(database.data):
             files.write(database.data / Flag.REINIT, DISCARD if discard else "", database)
     except OSError as error:
@@ -427,12 +423,16 @@ def _socket_path(config: Path, option: str | None) -> str:
     return variable or str(socket_of(config))
 
 
+def _by_name(members: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """The members of an agent's status, by "group/id"."""
+    return {f"{entry['group']}/{entry['member']}": entry for entry in members}
+
+
 def _member_status(state: dict[str, Any], member: str) -> dict[str, Any]:
-    by_name = {f"{entry['group']}/{entry['member']}": entry for entry in state["members"]}
+    by_name = _by_name(state["members"])
     if member not in by_name:
         raise NotFound(f"this agent has no member {member}; it has: {', '.join(by_name) or 'none'}")
-    found: dict[str, Any] = by_name[member]
-    return found
+    return by_name[member]
 
 
 def _format_status(fields: dict[str, Any]) -> str:

@@ -90,9 +90,8 @@ class PgBouncer:
             protocol="postgres",
             hold_timeout_ms=LOGIN_HOLD_MS,
             delay_ms=LOGIN_DELAY_MS,
-            max_connections=max(
-                settings.max_connections, MAX_CONNECTIONS
-            ),  # A reload may raise it.
+            # A reload may raise it.
+            max_connections=max(settings.max_connections, MAX_CONNECTIONS),
         )
         self._haproxy = HAProxy(behind, [self._listener])
         self._child: Child | None = None
