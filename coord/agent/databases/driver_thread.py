@@ -8,7 +8,7 @@ a stall stays in the agent's loop: the hooks, and the decision whether the disk 
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import Final, Self, TypeVar
 
@@ -44,29 +44,18 @@ SYNC_OUTDATED_MS: Final = 1500
 """The same for `can_sync`: less than a primary waits for a standby."""
 
 
-@dataclass(frozen=True, slots=True)
 class _Status:
-    at_ms: NodeMs
-    problem: str
-    not_serving: str
-    replication: Replication | None
-    warnings: tuple[StatusWarning, ...]
-    failover_quorum: int
-    is_replaceable: bool
-    position: int | None
+    """A copy of the driver's status. It never changes, so the agent's loop reads it freely."""
 
-    @classmethod
-    def of(cls, driver: ServerDriver, now: NodeMs) -> Self:
-        return cls(
-            now,
-            driver.problem,
-            driver.not_serving,
-            driver.replication(),
-            driver.warnings(),
-            driver.failover_quorum(),
-            driver.is_replaceable(),
-            driver.position(),
-        )
+    def __init__(self, driver: ServerDriver, now: NodeMs) -> None:
+        self.at_ms = now
+        self.problem = driver.problem
+        self.not_serving = driver.not_serving
+        self.replication = driver.replication()
+        self.warnings = driver.warnings()
+        self.failover_quorum = driver.failover_quorum()
+        self.is_replaceable = driver.is_replaceable()
+        self.position = driver.position()
 
 
 class DriverThread(DatabaseDriver):
@@ -78,7 +67,7 @@ class DriverThread(DatabaseDriver):
 
         async def begin() -> tuple[ServerDriver, _Status]:
             driver = create()
-            return driver, _Status.of(driver, clock.node_ms())
+            return driver, _Status(driver, clock.node_ms())
 
         worker = WorkerLoop("driver")
         return cls(member, worker, *await worker.call(begin), hooks, clock)
@@ -278,7 +267,7 @@ class DriverThread(DatabaseDriver):
     # ---- in the worker ----
 
     def _publish(self) -> None:
-        before, self._status = self._status, _Status.of(self._driver, self._clock.node_ms())
+        before, self._status = self._status, _Status(self._driver, self._clock.node_ms())
         if not before.not_serving == self._status.not_serving == self.not_serving:
             self._agent_loop.call_soon_threadsafe(self._update_serving)
 

@@ -9,7 +9,6 @@ import asyncio
 import os
 from collections.abc import Mapping
 from dataclasses import replace
-from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -121,15 +120,14 @@ class Examiner:
             rows = await self._session.query(PARAMETERS)
             self._running = causes, {row[0].lower(): Parameter(*row) for row in rows}
         rules = [Rule(*row) for row in await self._session.query(RULES)]
-        examine = partial(self._examine, lines, self._running[1], rules)
-        update, found, unlogged = await asyncio.to_thread(
-            lambda: (self._check_programs(), examine(), self._unlogged.databases())
+        update, found = await asyncio.to_thread(
+            lambda: (self._check_programs(), self._examine(lines, self._running[1], rules))
         )
         if update:
             pending = None if found.pending is None else (*found.pending, SERVER_BINARY)
             found = replace(found, pending=pending, warnings=(*found.warnings, update))
         logins = await self._logins.read(rules, loaded_at)
-        return replace(found, logins=logins, resources=await self._resources(unlogged))
+        return replace(found, logins=logins, resources=await self._resources())
 
     def _check_programs(self) -> StatusWarning | None:
         if self._programs.in_use():
@@ -147,8 +145,7 @@ class Examiner:
             "coordctl restart GROUP --pending",
         )
 
-    async def _resources(self, oids: set[str]) -> tuple[str, ...]:
-        """`oids`: the databases whose unlogged tables have rows."""
+    async def _resources(self) -> tuple[str, ...]:
         slots = await self._session.query(SLOTS)
         self._used = {name for _, name, used in slots if used or name in self._used}
         resources = [
@@ -156,7 +153,7 @@ class Examiner:
             for kind, name, _ in slots
             if name in self._used and not MEMBER_SLOT.fullmatch(name)
         ]
-        if oids:
+        if oids := await asyncio.to_thread(self._unlogged.databases):
             names = sorted(
                 name for oid, name in await self._session.query(DATABASES) if oid in oids
             )

@@ -262,9 +262,7 @@ class PrimaryMonitor(Monitor):
         """Starts monitoring. Call it once the server accepts writes."""
         self._accepts_writes, self._is_demoted = True, False
         self._has_standby_defaults |= promoted
-        self._warn(
-            ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)
-        )
+        await self._check_commit_defaults()
         self._report(state := await read_state(self._session))
         self._report_commits([name for name, *_ in await self._session.query(STANDBYS)])
         self._fast_until_ms = self._context.clock.node_ms() + scaled(FAST_MS)
@@ -381,13 +379,15 @@ class PrimaryMonitor(Monitor):
         if waits or self._awaited != awaited:
             await self._server.query(WAKE_COMMITS)
         blocked = self._report_commits(connected)
-        self._warn(
-            ReplicationCode.WEAK_COMMIT_DEFAULT, await verify.check_commit_defaults(self._server)
-        )
+        await self._check_commit_defaults()
         await self._record(state, streaming)
         missing = blocked or not streaming.keys() >= set(sync.awaited)
         fast = missing and self._context.clock.node_ms() < self._fast_until_ms
         return FAST_CYCLE_S if fast else None
+
+    async def _check_commit_defaults(self) -> None:
+        remaining = await verify.check_commit_defaults(self._server)
+        self._warn(ReplicationCode.WEAK_COMMIT_DEFAULT, remaining)
 
     def _report_commits(self, connected: list[str]) -> bool:
         """Returns whether commits wait without a limit. They wait for every awaited standby, and

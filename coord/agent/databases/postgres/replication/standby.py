@@ -122,8 +122,6 @@ class StandbyMonitor(Monitor):
         streams, or has nothing more to read."""
         self._needed_since_ms: NodeMs | None = None
         """Since when a new primary has had no standby, while replay is held up here."""
-        self._limits: dict[str, int] = {}
-        """The server's own, which only a restart changes. Empty until they are read."""
         self._lag = ReplayLag()
         self._slots_due_ms = NodeMs(0)
         self._recovery = RecoveryProgress(context.server.data)
@@ -199,8 +197,7 @@ class StandbyMonitor(Monitor):
             return
         self._report(state)
         await self._verify_settings(state.loaded_at_s)
-        self._limits = self._limits or await self._server.read_limits()
-        if reason := self._server.insufficient_limits(self._limits):
+        if reason := await self._server.insufficient_limits():
             self._context.restart(reason)
 
     def _check_recovery(self, error: CoordError) -> None:

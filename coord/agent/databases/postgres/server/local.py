@@ -127,6 +127,10 @@ class Server:
         self._member = member
         self._adoption = Adoption(settings, member)
         self._connector = Connector(settings)
+        self.conninfo = self._connector.conninfo
+        self.connect = self._connector.connect
+        self.query_other = self._connector.query
+        """Queries any server over a new connection."""
         self.sets_sender_timeout: dict[str, bool] = {}
         """By address: whether the user has set wal_sender_timeout on that server. Until that is
         known, it is taken to be configured like this one."""
@@ -137,6 +141,8 @@ class Server:
         """The connection of `query`. It is dropped after an error or a cancellation, and the next
         query opens another."""
         self._connection_lock = asyncio.Lock()
+        self._limits: list[tuple[str, int]] = []
+        """The running server's, once read. Only a restart changes them."""
 
     def directories(self) -> list[Path]:
         return [self.data, *(path for name in DIRECTORIES for path in self.data.glob(name))]
@@ -298,27 +304,18 @@ class Server:
             if pid := postmaster_pid(self.data):
                 os.kill(pid, number)
 
-    async def read_limits(self) -> dict[str, int]:
-        query = "SELECT name, current_setting(name)::int FROM unnest(%s::text[]) name"
-        return dict(await self.query(query, list(LIMITS)))
-
-    def insufficient_limits(self, running: dict[str, int]) -> str:
+    async def insufficient_limits(self) -> str:
         """Why this standby must restart before it can replay further WAL; empty if it need not."""
+        query = "SELECT name, current_setting(name)::int FROM unnest(%s::text[]) name"
+        self._limits = self._limits or await self.query(query, list(LIMITS))
         required = self.configuration.required_limits()
         return "; ".join(
             f"{name} is {value} here but {required[name]} on the primary"
-            for name, value in running.items()
+            for name, value in self._limits
             if value < required.get(name, 0)
         )
 
     # ---- queries ----
-
-    def conninfo(self, address: str, **overrides: str) -> str:
-        """The libpq connection string."""
-        return self._connector.conninfo(address, **overrides)
-
-    async def connect(self, address: str, **overrides: str) -> psycopg.AsyncConnection[Any]:
-        return await self._connector.connect(address, **overrides)
 
     async def query(self, query: str, *values: object) -> list[Any]:
         """Queries this member's server over a persistent connection."""
@@ -334,13 +331,9 @@ class Server:
                     raise
                 raise Unavailable(f"this server: {one_line(error)}") from None
 
-    async def query_other(self, address: str, query: str, *values: object) -> list[Any]:
-        """Queries any server over a new connection."""
-        return await self._connector.query(address, query, *values)
-
     async def disconnect(self) -> None:
-        """Closes the persistent connection."""
-        connection, self._connection = self._connection, None
+        """Closes the persistent connection. Call it before each start of the server."""
+        connection, self._connection, self._limits = self._connection, None, []
         if connection is not None:
             await connection.close()
 

@@ -38,21 +38,18 @@ class SqlSession:
     async def query(self, query: str, *values: object) -> list[Any]:
         """Raises Unavailable with the server's message."""
         async with self._lock:
-            return await self._query(query, values)
-
-    async def _query(self, query: str, values: tuple[object, ...]) -> list[Any]:
-        try:
-            if self._connection is None:
-                self._connection = await self._server.connect(self.address, **self._overrides)
-            # psycopg answers a cancellation by waiting for the server, which may be unreachable.
-            self._running = asyncio.create_task(rows(self._connection, query, *values))
-            return await asyncio.shield(self._running)
-        except psycopg.Error as error:
-            self.close()
-            raise unavailable(self.address, error) from None
-        except asyncio.CancelledError:
-            self.close()
-            raise
+            try:
+                if self._connection is None:
+                    self._connection = await self._server.connect(self.address, **self._overrides)
+                # psycopg answers a cancellation by waiting for the server, which may be lost.
+                self._running = asyncio.create_task(rows(self._connection, query, *values))
+                return await asyncio.shield(self._running)
+            except psycopg.Error as error:
+                self.close()
+                raise unavailable(self.address, error) from None
+            except asyncio.CancelledError:
+                self.close()
+                raise
 
     def close(self) -> None:
         connection, running = self._connection, self._running
