@@ -11,9 +11,9 @@ from coord.config.tables import Table
 from coord.deployment.layout import (
     CLUSTER_FILE,
     DEPLOY_FILE,
-    HIDE_DRIVERS_KEY,
     HOST_NAME,
     HOST_NAME_RULE,
+    OWN_DRIVERS_KEY,
     ROUTER_KEYS,
     SERVICE_NAME,
     SERVICE_NAME_RULE,
@@ -127,7 +127,7 @@ def _read_service(table: Table, known_hosts: dict[str, str]) -> Service:
         packages=table.texts("packages"),
         version=table.text("version"),
         requirements=table.flag("requirements", False),
-        hides_drivers=table.flag(HIDE_DRIVERS_KEY, False),
+        hides_drivers=table.flag(OWN_DRIVERS_KEY, False),
     )
     if not re.fullmatch(rf"|{UNPINNED}|[0-9]+(\.[0-9]+)?", service.version):
         table.error("version", f'must be a major version such as "17" or "11.8", or "{UNPINNED}"')

@@ -11,7 +11,7 @@ from hashlib import sha256
 from importlib.resources import files as package_files
 from typing import Final
 
-from coord.deployment.layout import DEPLOY_FILE, HIDE_DRIVERS_KEY, REQUIREMENTS_FILE, ServicePaths
+from coord.deployment.layout import DEPLOY_FILE, OWN_DRIVERS_KEY, REQUIREMENTS_FILE, ServicePaths
 from coord.deployment.model import File, PythonEnvironment
 
 SCRIPT: Final = "python_environment.sh"
@@ -45,7 +45,7 @@ def describe(
         if name in lists or any(one in (name, ".") or name.startswith(f"{one}/") for one in named)
     }
     sums = "".join(f"{name} {sha256(content).hexdigest()}\n" for name, content in sources.items())
-    sums += HIDE_DRIVERS_KEY * hides_drivers
+    sums += OWN_DRIVERS_KEY * hides_drivers
     folder = f"{paths.environments}/{sha256(sums.encode()).hexdigest()[:16]}"
     # pip runs before the files are in their place, so it gets copies.
     for name in lists:
@@ -71,7 +71,7 @@ def driver_notes(environment: PythonEnvironment, service: str) -> Iterator[str]:
         if own and not environment.hides_drivers and driver not in environment.listed:
             yield (
                 f"{service} lists {own[0]}, but its libraries may take {driver} instead, from a "
-                f"host's database agent; set {HIDE_DRIVERS_KEY} = true for it in {DEPLOY_FILE}, "
+                f"host's database agent; set {OWN_DRIVERS_KEY} = true for it in {DEPLOY_FILE}, "
                 f"and list every driver that it imports"
             )
 

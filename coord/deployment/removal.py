@@ -21,9 +21,9 @@ from coord.deployment.layout import (
     CLUSTER_FILE,
     DEPLOY_FILE,
     DROP_INS,
-    HIDE_DRIVERS_KEY,
     HOSTS,
     LAST_PRIMARY_FILE,
+    OWN_DRIVERS_KEY,
     ROUTER_KEYS,
     ServicePaths,
 )
@@ -74,7 +74,7 @@ def saw_agent_drivers(directory: Path, name: str) -> bool:
     """Whether a removed service had the agents' drivers and their URL, which its files may need."""
     kept = last_removal(directory, name)
     former = _former_section(kept, name) if kept else {}
-    return bool(former) and not former.get(HIDE_DRIVERS_KEY)
+    return bool(former) and not former.get(OWN_DRIVERS_KEY)
 
 
 def restore_settings(edits: Edits, directory: Path, name: str, kind: str) -> None:

@@ -12,7 +12,7 @@ from coord.deployment.agent_file import EXTENDS
 from coord.deployment.database_defaults import OPTIONS
 from coord.deployment.edits import toml
 from coord.deployment.layout import (
-    HIDE_DRIVERS_KEY,
+    OWN_DRIVERS_KEY,
     READ_ROUTER_FILE,
     ROUTER_FILE,
     ROUTER_KEYS,
@@ -100,7 +100,7 @@ def deploy_section(
     if requirements:
         lines.append("requirements = true  # Install its requirements.txt, if it has one.")
     if hides_drivers and not service.database:
-        lines.append(f"{HIDE_DRIVERS_KEY} = true  # It brings its own, and gets a URL for those.")
+        lines.append(f"{OWN_DRIVERS_KEY} = true  # It brings its own, and gets a URL for those.")
     if package := _PACKAGES.get(service.database):
         lines.append(f"packages = {toml([package])}")
     if service.database:

@@ -39,7 +39,7 @@ PACKAGE = Package("1", "digest", "", {})
 FACTS = {"system": "debian 13", "systemd": "yes", "time": "0", "free": "9000"}
 FACTS |= {"python": "3.13", "machine": "x86_64"}
 ETC, LAUNCHER = "/etc/coord-web", "/opt/coord/services/web/python"
-HIDES = "hide_agent_drivers = true"
+HIDES = "own_drivers = true"
 USES_ORDERS = "[Service]\nEnvironmentFile=/etc/coord-web/databases/orders.env\n"
 
 
