@@ -55,6 +55,26 @@ def test_a_server_keeps_its_files_and_gets_new_extensions(cluster, installed):
 
 
 @pytest.mark.databases(matrix=["postgres"])
+def test_a_server_that_refuses_its_agent_gets_new_extensions(cluster, installed):
+    a, later = cluster.a, cluster.mkdir("later")
+    extension = [file for folder in installed for file in folder.glob("citext*")]
+    for file in extension:
+        file.rename(later / file.name)
+    cluster.bootstrap(a)
+    wait_for(lambda: a.probe("primary") == 200)
+    with a.connect() as session:
+        session.execute("ALTER ROLE coord PASSWORD 'another'")
+        session.execute(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+            "WHERE usename = 'coord' AND pid <> pg_backend_pid()"
+        )
+        wait_for(lambda: cluster.warning("agent_login_fails"))
+        for file in extension:
+            (later / file.name).rename(file)
+        wait_for(lambda: session.execute("CREATE EXTENSION citext"))
+
+
+@pytest.mark.databases(matrix=["postgres"])
 def test_a_failover_and_a_restart_after_an_update(cluster, installed):
     cluster.synchronous = "strict"
     cluster.bootstrap(*cluster.hosts)

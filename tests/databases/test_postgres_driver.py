@@ -10,6 +10,8 @@ from contextlib import ExitStack, suppress
 import psycopg
 import pytest
 
+from coord.agent.databases.postgres.server.local import slot_of
+from coord.agent.databases.postgres.server.state import STATE
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
@@ -287,3 +289,40 @@ def test_slow_crash_recovery_is_not_interrupted(cluster, victim):
         time.sleep(0.01)
     wait_for(a.writable)
     assert "stopping the program" not in a.log()[logged:]
+
+
+@pytest.mark.matrix
+def test_a_standbys_timeline_is_read_after_its_position(cluster):
+    cluster.bootstrap(cluster.a, cluster.b)
+    calls = []
+    with cluster.a.connect() as session:
+        for name, result in (("pg_last_wal_replay_lsn", "pg_lsn"), ("pg_ls_dir", "SETOF text")):
+            session.execute(
+                f"CREATE FUNCTION shop.{name}(text DEFAULT '') RETURNS {result} LANGUAGE plpgsql "
+                f"AS $$ BEGIN RAISE NOTICE '{name}'; RETURN {'NULL' * (result == 'pg_lsn')}; END $$"
+            )
+    wait_for(lambda: cluster.b.sql("SELECT shop.pg_ls_dir()") == [])
+    with cluster.b.connect() as session:
+        session.add_notice_handler(lambda notice: calls.append(notice.message_primary))
+        session.execute(re.sub("pg_last_wal_replay_lsn|pg_ls_dir", r"shop.\g<0>", STATE))
+    assert calls == ["pg_last_wal_replay_lsn", "pg_ls_dir"]
+
+
+@pytest.mark.matrix
+def test_a_standby_has_slots_only_for_the_other_members(cluster):
+    cluster.bootstrap(cluster.a, cluster.b)
+    slots = "SELECT slot_name FROM pg_replication_slots"
+    assert wait_for(lambda: cluster.b.sql(slots)) == [(slot_of("db-a"),)]
+
+
+@pytest.mark.matrix
+def test_a_promotion_under_the_users_health_check_finds_no_dead_session(cluster):
+    a, b = cluster.a, cluster.b
+    b.tables["[check]"] = {"name": "postgres", "kind": "tcp", "address": b.address}
+    cluster.bootstrap(a, b)
+    others = "FROM pg_stat_activity WHERE usename = 'coord' AND pid <> pg_backend_pid()"
+    b.sql(f"SELECT pg_terminate_backend(pid) {others}")
+    wait_for(lambda: b.value(f"SELECT bool_or(backend_start < now() - interval '2 s') {others}"))
+    wait_for(lambda: cluster.coordctl("switchover", GROUP, "--to", b.name).returncode == 0)
+    assert b.writable()
+    assert "waiting: this server" not in b.log()

@@ -116,6 +116,24 @@ def test_postgres_reports_what_a_restart_would_change_and_what_differs(cluster):
     assert pending(b) is None
 
 
+@pytest.mark.databases(matrix=["postgres"])
+def test_postgres_reports_values_that_change_while_the_files_do_not(cluster):
+    a, b = cluster.a, cluster.b
+    cluster.bootstrap(a, b)
+    a.sql("ALTER SYSTEM SET timezone = 'Asia/Tokyo'", "ALTER SYSTEM SET archive_mode = on")
+    expect_pending(a, archive_mode=("off", "on"))
+    a.sql("SELECT pg_reload_conf()")
+    expect_warning(cluster, "Asia/Tokyo on db-a")
+    # Only new sessions get such a default, and they all inherit the same time of the last reload.
+    for zone in ("Asia/Seoul", "Asia/Dubai"):
+        a.sql(
+            f"ALTER DATABASE postgres SET timezone = '{zone}'",
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity "
+            "WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()",
+        )
+        expect_warning(cluster, f"{zone} on db-a")
+
+
 @pytest.mark.databases("postgres")
 @pytest.mark.parametrize("released", ["agent", "node"])
 @pytest.mark.any_version

@@ -218,6 +218,16 @@ def test_a_standby_whose_database_refuses_sessions(cluster):
     wait_for(b.writable, "the only possible failover")
 
 
+@pytest.mark.databases(matrix=["postgres"])
+def test_a_standby_whose_own_health_check_does_not_log_in(cluster):
+    a, b = cluster.a, cluster.b
+    b.tables["[check]"] = {"name": "postgres", "kind": "tcp", "address": b.address}
+    cluster.bootstrap(a, b)
+    until_fit(b)
+    b.sql("ALTER SYSTEM SET session_preload_libraries = absent", "SELECT pg_reload_conf()")
+    until_barred(b, "its database postgres")
+
+
 def change_locally(standby, statement):
     statements = ["SET sql_log_bin = 0", statement]
     if standby.cluster.database == "mysql":

@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from coord.agent.config.load import load
+from coord.agent.databases.postgres.checks.examination import _describe_rules
+from coord.agent.databases.postgres.checks.logins import Rule
 from coord.agent.databases.postgres.config import binaries, hba
 from coord.agent.databases.postgres.config.conf_syntax import (
     format_lines,
@@ -200,3 +202,8 @@ def _load_errors(path: Path) -> str:
     except ConfigError as error:
         return str(error)
     raise AssertionError("the file was accepted")
+
+
+def test_the_digest_of_the_login_rules_is_that_of_earlier_releases():
+    rule = Rule(7, "host", ["shop"], ["app"], "10.0.0.0", "255.0.0.0", "trust", True, False)
+    assert _describe_rules([rule], "coord") == "1 rule #ce11a6"
