@@ -106,8 +106,8 @@ class GroupRecord:
         """Numbers the writes of the lineage, so that a delayed one cannot replace a later one. It
         only grows, and is at least the highest number that a response has shown."""
         self._leadership: object = None
-        """The cluster and the Raft term of the last response. A cluster that was set up anew, or
-        rolled back, may grant a term again."""
+        """The cluster and the Raft term of the last response. A cluster that was set up anew may
+        grant a term again."""
         self._owner: tuple[object, Primary | None] = (None, None)
         """The `_leadership` at which a node was last asked for the owner, and its answer."""
         self._group = identity.group

@@ -67,8 +67,6 @@ class PostgresAdmissions:
             cause = await self._ask_rules(kind, address or self._session.address)
         elif await self._query(address, DATABASE_FULL, kind.database):
             cause = "its CONNECTION LIMIT, or that of its owner, is reached; close some sessions"
-        elif kind.database == "postgres" and not address:
-            return ""  # The health check logs in there every second.
         else:
             cause = await self._open(kind.database, address or self._session.address)
         return cause and f"its database {kind.database} refuses sessions: {cause}"

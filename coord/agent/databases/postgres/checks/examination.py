@@ -114,15 +114,14 @@ class Examiner:
 
     async def run(self) -> Examination:
         """Raises CoordError or OSError."""
+        update = await asyncio.to_thread(self._check_programs)
         ((loaded_at, pid),) = await self._session.query(LOADED)
         lines = [Line(*row) for row in await self._session.query(FILES)]
         if (causes := (pid, loaded_at, lines)) != self._running[0]:
             rows = await self._session.query(PARAMETERS)
             self._running = causes, {row[0].lower(): Parameter(*row) for row in rows}
         rules = [Rule(*row) for row in await self._session.query(RULES)]
-        update, found = await asyncio.to_thread(
-            lambda: (self._check_programs(), self._examine(lines, self._running[1], rules))
-        )
+        found = await asyncio.to_thread(self._examine, lines, self._running[1], rules)
         if update:
             pending = None if found.pending is None else (*found.pending, SERVER_BINARY)
             found = replace(found, pending=pending, warnings=(*found.warnings, update))

@@ -141,8 +141,6 @@ class Server:
         """The connection of `query`. It is dropped after an error or a cancellation, and the next
         query opens another."""
         self._connection_lock = asyncio.Lock()
-        self._limits: list[tuple[str, int]] = []
-        """The running server's, once read. Only a restart changes them."""
 
     def directories(self) -> list[Path]:
         return [self.data, *(path for name in DIRECTORIES for path in self.data.glob(name))]
@@ -306,12 +304,11 @@ class Server:
 
     async def insufficient_limits(self) -> str:
         """Why this standby must restart before it can replay further WAL; empty if it need not."""
-        query = "SELECT name, current_setting(name)::int FROM unnest(%s::text[]) name"
-        self._limits = self._limits or await self.query(query, list(LIMITS))
         required = self.configuration.required_limits()
+        query = "SELECT name, current_setting(name)::int FROM unnest(%s::text[]) name"
         return "; ".join(
             f"{name} is {value} here but {required[name]} on the primary"
-            for name, value in self._limits
+            for name, value in await self.query(query, list(LIMITS))
             if value < required.get(name, 0)
         )
 
@@ -332,8 +329,8 @@ class Server:
                 raise Unavailable(f"this server: {one_line(error)}") from None
 
     async def disconnect(self) -> None:
-        """Closes the persistent connection. Call it before each start of the server."""
-        connection, self._connection, self._limits = self._connection, None, []
+        """Closes the persistent connection."""
+        connection, self._connection = self._connection, None
         if connection is not None:
             await connection.close()
 
