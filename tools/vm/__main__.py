@@ -110,6 +110,8 @@ def _prepare(directory: Path, steps: tuple[str, ...], *, rebuild: bool) -> None:
                 releases.add_service_wheels(directory / "checkout")
             if {"upgrade", "deploy-upgrade", "previous-release"} & set(steps):
                 releases.prepare_previous_release(directory / "previous", CACHE)
+            if "previous-release" in steps:
+                releases.add_service_wheels(directory / "previous")
         except subprocess.CalledProcessError as error:
             _unsupported(f"cannot build the image or the wheels:\n{error.output[-3000:]}")
 

@@ -1,12 +1,11 @@
 """A Flask service writes to PostgreSQL through an upgrade, failovers and the removal of a host.
 
-The previous release runs the program of docs/how-to/python-service.md as `vendored`, with its
-packages beside it. That guide's own service, `visits`, is added after the upgrade.
+The previous release runs the program of docs/how-to/python-service.md as `older`. That guide's
+own service, `visits`, is added after the upgrade.
 """
 
 import asyncio
 import re
-import sys
 from functools import partial
 from pathlib import Path
 
@@ -19,18 +18,16 @@ from tools.vm.steps.upgrade import require_code, require_newest_level
 from tools.vm.testbed import Testbed
 from tools.vm.visitors import under_load
 
-OLD_SERVICE = {"vendored": 8002}
+OLD_SERVICE = {"older": 8002}
 SERVICES = {**OLD_SERVICE, "visits": 8001}
 """With the ports of their routers."""
 GROUPS = (ORDERS.name, *SERVICES)
-VENDOR = """
-{python} -m pip --python /usr/bin/python3 install --quiet --no-compile --no-index -f {wheels} \\
-  --target services/vendored --requirement services/vendored/requirements.txt
+ADD_OLD_SERVICE = """
 routers=10.0.0.1:6432,10.0.0.2:6432,10.0.0.3:6432
 url="postgresql://orders:$(cat services/orders/app-password)@$routers/orders?connect_timeout=2"
-printf '[Service]\\nEnvironment=DATABASE_URL=%s\\n' "$url" >services/vendored/agent.d/orders.conf
-coordctl service add vendored --sdk --port 9002 --router 8002 --protocol http \\
-  -- python3 /etc/coord-vendored/visits.py
+printf '[Service]\\nEnvironment=DATABASE_URL=%s\\n' "$url" >services/older/agent.d/orders.conf
+coordctl service add older --sdk --port 9002 --router 8002 --protocol http \\
+  -- python3 /etc/coord-older/visits.py
 """
 RESTART = "sudo systemctl restart 'coord-agent@*' 'coord-router@*'"
 RETURN_S = 20
@@ -47,8 +44,8 @@ async def install_previous(testbed: Testbed) -> None:
     workstation.cluster /= "shop"
     await workstation.run(guide("### PostgreSQL").block())
     write = section("how-to/python-service.md", "## Write the service").block()
-    await workstation.run(write.replace("services/visits", "services/vendored"))
-    await workstation.run(VENDOR.format(python=sys.executable, wheels=testbed.checkout / "wheels"))
+    await workstation.run(write.replace("services/visits", "services/older"))
+    await workstation.run(ADD_OLD_SERVICE)
     await workstation.run(f"coordctl deploy --wheels {previous}/wheels")
     await require_code(testbed, previous)
     await workstation.run("curl --fail --silent --request POST http://10.0.0.1:8002/visits")
