@@ -82,7 +82,7 @@ _PARTS = (
     Part("recovery-500", "recovery --members 500", 400, "--members 80"),
     Part("recovery-800", "recovery --members 800", 400, "--members 100"),
     Part("starved", "starved", 340, SMALL),
-    Part("compare", "compare", 600),
+    Part("compare", "compare", 840),
     Part("growth", "growth", 70),
 )
 PARTS = {part.name: part for part in _PARTS}

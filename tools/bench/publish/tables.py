@@ -262,11 +262,8 @@ def format_beside_etcd(records: Records) -> str:
     lease = failovers.get("coord", {}).get("lease", MISSING)
     times_ms = (failovers.get(name, {}).get("failover_leader_ms") for name in systems)
     writes_ms = (get(records, "writes-tls", name, "write_p50_ms") for name in systems)
-
-    def show_costs(case: str) -> list[str]:
-        newest: Result = next(reversed(get(records, "cost", case).values()), {})
-        return [show(newest.get(f"{name}_percent")) for name in systems]
-
+    nodes: Result = next(reversed(get(records, "cost", "30").values()), {})
+    cpu = (show(nodes.get(f"{name}_percent")) for name in systems)
     return format_rows(
         [
             ["Median", *systems],
@@ -275,10 +272,22 @@ def format_beside_etcd(records: Records) -> str:
                 *(show(one, "s", 0.001) for one in times_ms),
             ],
             ["A write to the cluster", *(show(one, "ms") for one in writes_ms)],
-            ["The nodes' CPU time with 30 members, in % of a core", *show_costs("30")],
-            ["The same with one PostgreSQL group, or with Patroni", *show_costs("postgres")],
+            ["The nodes' CPU time with 30 members, in % of a core", *cpu],
         ]
     )
+
+
+def format_beside_patroni(records: Records) -> str:
+    newest: Result = next(reversed(get(records, "cost-hosts", "host_postgres").values()), {})
+    rows = {
+        "percent": "CPU time with the server, in % of a core",
+        "node_percent": "Of that, the node or etcd",
+        "without_server_mb": "Memory without the server, in MB",
+    }
+    lines = [["One of three hosts, at rest", "coord", "Patroni and etcd"]]
+    for key, title in rows.items():
+        lines.append([title, *(show(newest.get(f"{side}_{key}")) for side in ("coord", "peer"))])
+    return format_rows(lines)
 
 
 TABLES: Mapping[str, Callable[[Records], str]] = {
@@ -308,6 +317,7 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "growth": format_growth,
     "headline": format_headline,
     "beside-etcd": format_beside_etcd,
+    "beside-patroni": format_beside_patroni,
 }
 
 
