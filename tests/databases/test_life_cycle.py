@@ -521,6 +521,8 @@ def test_a_removal_is_repeated_after_a_cut_and_the_service_returns_with_its_data
     site.deploy(one_node=True)
     if site.run("role orders").strip() == "n1":  # The host that starts first must lack a commit.
         site.eventually("switchover orders")
+        # MariaDB can deadlock if it gets SIGTERM while it starts.
+        wait_for(lambda: re.search(r"n1 .*streaming", site.run("member list orders")))
     site.hosts.systemctl("n1", "stop", "coord-agent@orders.service")
     site.sql("CREATE TABLE late AS SELECT 7 AS n")
     for function in ("forget", "place"):

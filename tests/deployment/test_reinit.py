@@ -68,7 +68,6 @@ def scene(monkeypatch):
         ("slot", "moving_to", "*", "being moved"),
         ("primary", "health", types_pb2.HEALTH_FAILED, "last good copy"),
         ("member", "state", "lost", "nothing is known"),
-        ("member", "progress", 10, "ahead of n1"),
         ("member", "detail", "the primary lacks recorded commits", "no other member has"),
     ],
 )
@@ -80,6 +79,32 @@ def test_refusals(scene, during_prompt, part, field, value, message):
     with pytest.raises(Conflict, match=message):
         scene.run()
     assert not scene.requests
+
+
+@pytest.mark.parametrize("during_prompt", [False, True])
+def test_a_member_that_stays_ahead_is_refused(scene, during_prompt, monkeypatch):
+    def advance(question=""):
+        scene.member.progress = 10
+
+    monkeypatch.setattr(gate, "sleep", Mock())
+    scene.primary.lease.FromMilliseconds(10)
+    scene.site.console.confirm = advance if during_prompt else advance()
+    with pytest.raises(Conflict, match="ahead of n1"):
+        scene.run()
+    assert not scene.requests
+
+
+def test_a_member_that_has_only_reported_before_the_primary_is_cloned(scene, monkeypatch):
+    def sleep(seconds):
+        scene.primary.progress = 10
+        if scene.requests:
+            scene.sleep(seconds)
+
+    monkeypatch.setattr(gate, "sleep", sleep)
+    scene.primary.lease.FromSeconds(60)
+    scene.member.progress = 10
+    scene.run()
+    assert scene.requests == 1
 
 
 @pytest.mark.parametrize(

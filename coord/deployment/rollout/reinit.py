@@ -7,7 +7,7 @@ depend on this process, and a further run finds the request and only waits.
 import math
 import shlex
 from collections.abc import Container, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final
 
 from coord.agent.databases.storage.flags import Flag
@@ -15,7 +15,7 @@ from coord.agent.databases.storage.layout import MYSQL
 from coord.api.v1 import types_pb2
 from coord.core.replication import COMMITS_WAIT
 from coord.deployment.model import Host, Unit
-from coord.deployment.rollout.gate import REPLICATING, HealthGate
+from coord.deployment.rollout.gate import REPLICATING, HealthGate, NotHealthy
 from coord.deployment.rollout.site import Site
 from coord.deployment.survey import AGENT, main_file
 from coord.errors import Conflict, NotFound, Unavailable
@@ -105,10 +105,14 @@ class _Reinit:
         gate, (group, name) = self._gate, self._name
         gate.begin(())
         gate.nodes.clear()  # The wait is only for this member.
+        if self._lead():
+            # The primary may have yet to report commits that the member has reported already.
+            lease_s = self._primary().lease.ToMilliseconds() / 1000
+            with suppress(NotHealthy):
+                gate.wait(lambda: [self._lead()], timeout_s=lease_s + REPORT_S)
         if gate.status is None:
             raise Unavailable(f"nothing was changed: {gate.why_unknown}")
-        member, slot = gate.member(self._name), (*gate.group(group).slots, types_pb2.Slot())[0]
-        primary = gate.member((group, slot.owner))
+        member, slot, primary = gate.member(self._name), self._slot(), self._primary()
         if slot.owner == name:
             raise Conflict(f"{name} is the primary", next=f"coordctl switchover {group}")
         if slot.moving_to or member.switchover_target:
@@ -132,6 +136,18 @@ class _Reinit:
             )
         return primary.id
 
+    def _slot(self) -> types_pb2.Slot:
+        return (*self._gate.group(self._unit.group).slots, types_pb2.Slot())[0]
+
+    def _primary(self) -> types_pb2.Member:
+        return self._gate.member((self._unit.group, self._slot().owner))
+
+    def _lead(self) -> str:
+        """Empty unless the member does not replicate, and has reported more than the primary."""
+        member, primary = self._gate.member(self._name), self._primary()
+        is_ahead = primary.id and member.progress > primary.progress and not _replicates(member)
+        return f"it is ahead of {primary.id}" if is_ahead else ""
+
     def _why_irreplaceable(
         self, member: types_pb2.Member, primary: types_pb2.Member, files: Container[str]
     ) -> str:
@@ -140,8 +156,8 @@ class _Reinit:
                 return text
         if _replicates(member):
             return ""
-        if member.progress > primary.progress:
-            return f"it is ahead of {primary.id}"
+        if lead := self._lead():
+            return lead
         has_followed = Flag.BEHIND in files or (Flag.STANDBY in files and Flag.REWIND not in files)
         if not has_followed and (self._marker in files or Flag.VACANT in files):
             return f"it has yet to follow {primary.id}"
