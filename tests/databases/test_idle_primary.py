@@ -79,6 +79,18 @@ def test_a_standby_whose_agent_alone_is_down_stays_listed(make_cluster):
     assert (awaited(a), len(cluster.promotable())) == (["db_b", "db_c"], 3)
 
 
+@pytest.mark.matrix
+def test_stopped_standbys_leave_no_change_in_a_logical_slot(make_cluster):
+    """pg_upgrade refuses a slot with unread changes."""
+    cluster = start(make_cluster)
+    a, b, c = cluster.hosts
+    c.stop()
+    wait_for(lambda: awaited(a) == ["db_b"])
+    b.stop()
+    time.sleep(4)
+    assert (awaited(a), a.value(MESSAGES)) == (["db_b"], 0)
+
+
 @pytest.mark.databases(matrix=["mariadb", "mysql"])
 def test_semisynchronous_commits_stop_waiting_without_a_commit(make_cluster):
     cluster = start(make_cluster, "on")

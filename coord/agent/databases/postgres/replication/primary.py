@@ -492,9 +492,9 @@ class PrimaryMonitor(Monitor):
         if self._context.group_record.failsafe.offline:
             return SLOTS_CYCLE_S
         await self._read_members()
-        await self._probe_lost()
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)
         self._set_senders(found)
+        await self._probe_lost()
         version = data_version(self._server.data) or 0
         self._warn(
             ReplicationCode.LOGICAL_SLOTS_AT_RISK, slots.logical_slot_warning(found, version)
@@ -505,12 +505,14 @@ class PrimaryMonitor(Monitor):
         return SLOTS_CYCLE_S
 
     async def _probe_lost(self) -> None:
-        """Writes WAL once when an awaited member has lost its session. A standby counts as stalled
-        only while it lacks some, and the next commit would have to wait for that. One whose agent
-        alone is down confirms it."""
+        """Writes WAL once when an awaited member has lost its session, but not its connection. A
+        standby counts as stalled only while it lacks some, and the next commit would have to wait
+        for that. One whose agent alone is down confirms it. A stopped standby must cause none,
+        because pg_upgrade refuses a logical slot with unread changes."""
         awaited = set(self._sync.awaited)
         self._probed &= {*self._members, *awaited} - self._live
-        if lost := awaited - self._live - self._probed:
+        connected = awaited & set(map(self._member_of, self._senders.values()))
+        if lost := connected - self._live - self._probed:
             await self._server.query(END_OF_RECORD)
             self._probed |= lost
 
