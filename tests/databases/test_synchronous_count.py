@@ -89,7 +89,9 @@ def test_the_other_standby_waits_if_the_primary_and_the_synchronous_one_are_lost
     with slowed(other, discard=True):
         cluster.a.insert(20)
         cluster.crash(cluster.a, synchronous)
-    wait_for(lambda: "no member is fit" in cluster.coordctl("history", GROUP).stdout)
+    # The standby may get the role in the moment before its own session expires.
+    wait_for(lambda: "it was not in sync with the last primary" in other.log())
+    wait_for(lambda: cluster.coordctl("role", GROUP).returncode)
     assert not other.writable()
     assert other.count() == 0
     synchronous.start()
