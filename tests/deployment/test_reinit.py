@@ -94,6 +94,23 @@ def test_a_member_that_stays_ahead_is_refused(scene, during_prompt, monkeypatch)
     assert not scene.requests
 
 
+@pytest.mark.parametrize("change", ["failover", "no report"])
+def test_a_member_that_was_ahead_is_refused_whatever_else_changes(scene, change, monkeypatch):
+    def sleep(_):
+        assert not scene.requests
+        if change == "failover":
+            scene.slot.owner, scene.slot.term = "n3", 2
+            scene.primary.progress = scene.other.progress = 11
+        else:
+            scene.member.progress = 0
+
+    monkeypatch.setattr(gate, "sleep", sleep)
+    scene.primary.lease.FromMilliseconds(100)
+    scene.member.progress = 10
+    with pytest.raises(Conflict, match="ahead of n1"):
+        scene.run()
+
+
 def test_a_member_that_has_only_reported_before_the_primary_is_cloned(scene, monkeypatch):
     def sleep(seconds):
         scene.primary.progress = 10

@@ -105,14 +105,10 @@ class _Reinit:
         gate, (group, name) = self._gate, self._name
         gate.begin(())
         gate.nodes.clear()  # The wait is only for this member.
-        if self._lead():
-            # The primary may have yet to report commits that the member has reported already.
-            lease_s = self._primary().lease.ToMilliseconds() / 1000
-            with suppress(NotHealthy):
-                gate.wait(lambda: [self._lead()], timeout_s=lease_s + REPORT_S)
         if gate.status is None:
             raise Unavailable(f"nothing was changed: {gate.why_unknown}")
-        member, slot, primary = gate.member(self._name), self._slot(), self._primary()
+        member, slot = gate.member(self._name), self._slot()
+        primary = gate.member((group, slot.owner))
         if slot.owner == name:
             raise Conflict(f"{name} is the primary", next=f"coordctl switchover {group}")
         if slot.moving_to or member.switchover_target:
@@ -136,18 +132,6 @@ class _Reinit:
             )
         return primary.id
 
-    def _slot(self) -> types_pb2.Slot:
-        return (*self._gate.group(self._unit.group).slots, types_pb2.Slot())[0]
-
-    def _primary(self) -> types_pb2.Member:
-        return self._gate.member((self._unit.group, self._slot().owner))
-
-    def _lead(self) -> str:
-        """Empty unless the member does not replicate, and has reported more than the primary."""
-        member, primary = self._gate.member(self._name), self._primary()
-        is_ahead = primary.id and member.progress > primary.progress and not _replicates(member)
-        return f"it is ahead of {primary.id}" if is_ahead else ""
-
     def _why_irreplaceable(
         self, member: types_pb2.Member, primary: types_pb2.Member, files: Container[str]
     ) -> str:
@@ -156,12 +140,29 @@ class _Reinit:
                 return text
         if _replicates(member):
             return ""
-        if lead := self._lead():
-            return lead
+        if member.progress > primary.progress and not self._reaches(primary, member.progress):
+            return f"it is ahead of {primary.id}"
         has_followed = Flag.BEHIND in files or (Flag.STANDBY in files and Flag.REWIND not in files)
         if not has_followed and (self._marker in files or Flag.VACANT in files):
             return f"it has yet to follow {primary.id}"
         return ""
+
+    def _reaches(self, primary: types_pb2.Member, progress: int) -> bool:
+        """Whether the primary reports this progress within its lease, and under the same term. A
+        standby that fails reports its last commits before the primary's next heartbeat does."""
+        gate, term = self._gate, self._slot().term
+
+        def problems() -> Iterator[str]:
+            if gate.member((self._unit.group, primary.id)).progress < progress:
+                yield f"{primary.id} has reported less than {self._unit.member}"
+
+        with suppress(NotHealthy):
+            gate.wait(problems, timeout_s=primary.lease.ToMilliseconds() / 1000 + REPORT_S)
+            return self._slot().term == term
+        return False
+
+    def _slot(self) -> types_pb2.Slot:
+        return (*self._gate.group(self._unit.group).slots, types_pb2.Slot())[0]
 
     def _problems(self) -> Iterator[str]:
         member, name = self._gate.member(self._name), self._unit.member
