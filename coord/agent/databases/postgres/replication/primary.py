@@ -492,9 +492,9 @@ class PrimaryMonitor(Monitor):
         if self._context.group_record.failsafe.offline:
             return SLOTS_CYCLE_S
         await self._read_members()
+        await self._probe_lost()
         found = await slots.maintain_member_slots(self._session, self._members, standby=False)
         self._set_senders(found)
-        await self._probe_lost()
         version = data_version(self._server.data) or 0
         self._warn(
             ReplicationCode.LOGICAL_SLOTS_AT_RISK, slots.logical_slot_warning(found, version)
@@ -511,8 +511,10 @@ class PrimaryMonitor(Monitor):
         because pg_upgrade refuses a logical slot with unread changes."""
         awaited = set(self._sync.awaited)
         self._probed &= {*self._members, *awaited} - self._live
-        connected = awaited & set(map(self._member_of, self._senders.values()))
-        if lost := connected - self._live - self._probed:
+        if lost := awaited - self._live - self._probed:
+            await self.note_senders()
+            lost &= set(map(self._member_of, self._senders.values()))
+        if lost:
             await self._server.query(END_OF_RECORD)
             self._probed |= lost
 
