@@ -92,6 +92,25 @@ def test_no_member_is_promoted_without_a_damaged_logs_commits(make_cluster, dama
     assert b.log().count("may lack acknowledged commits") == found
 
 
+@pytest.mark.parametrize("damage", ["middle", "missing", "earlier missing"])
+def test_a_standby_with_a_damaged_log_catches_up_with_the_same_primary(make_cluster, damage):
+    cluster = make_cluster(synchronous="on", lease="10s")
+    a, b, _ = cluster.hosts
+    cluster.bootstrap(a, b)
+    b.sql("STOP REPLICA SQL_THREAD")
+    file = b.data / index(b).read_text().split()[-1]
+    a.insert(ROWS - 1)
+    if damage.startswith("earlier"):
+        b.sql("FLUSH LOCAL RELAY LOGS")
+    a.insert()
+    cluster.crash(b)
+    DAMAGE[damage](file)
+    b.start()
+    cluster.wait_for_standby(b, a)
+    assert b.count() == ROWS
+    assert b.log().count("copying the data") == 1
+
+
 def test_a_running_standby_with_a_damaged_log_is_not_promoted(make_cluster):
     cluster, file = lose_primary(make_cluster, crash=False)
     DAMAGE["middle"](file)
