@@ -20,13 +20,19 @@ class Database:
     client: str
     """A command that takes a statement as its last argument."""
 
-    async def sql(self, testbed: Testbed, statement: str, router: Guest | None = None) -> str:
+    async def sql(
+        self,
+        testbed: Testbed,
+        statement: str,
+        router: Guest | None = None,
+        timeout_s: int = TIMEOUT_S,
+    ) -> str:
         client = self.client.format(
             host=(router or testbed.guests[0]).address,
             password=f"$(cat services/{self.name}/app-password)",
         )
         return await testbed.workstation.run(
-            f"timeout {TIMEOUT_S} env {client} {shlex.quote(statement)}"
+            f"timeout {timeout_s} env {client} {shlex.quote(statement)}"
         )
 
     async def create_table(self, testbed: Testbed) -> None:

@@ -13,7 +13,7 @@ from tools.vm import qemu
 from tools.vm.checks import Failure
 from tools.vm.container import Container
 from tools.vm.guest import Guest
-from tools.vm.layout import BRIDGE, LOGS, WORKSTATION, mac_address
+from tools.vm.layout import BRIDGE, LOGS, NUMBERS, WORKSTATION, mac_address
 from tools.vm.shell import log
 from tools.vm.steps import STEPS
 from tools.vm.testbed import Testbed
@@ -65,12 +65,18 @@ def main(mode: str, directory: Path, names: list[str]) -> int:
     log.setLevel(logging.INFO)
     # It reports every late answer of a guest that is booting.
     logging.getLogger("qemu").setLevel(logging.CRITICAL)
-    containers = (directory / "containers").exists()
-    testbed = Testbed(directory, Container if containers else VirtualMachine)
+    containers = list(map(int, (directory / "containers").read_text().split()))
+    testbed = Testbed(
+        directory,
+        [(Container if n in containers else VirtualMachine)(n, directory) for n in NUMBERS],
+    )
     if mode != "attach":
         image = (directory / "image").resolve()
-        means = "systemd-nspawn" if containers else qemu.choose_accelerator(image).upper()
-        print(f"booting three guests with {means} ...")
+        means = (
+            "systemd-nspawn" if n in containers else qemu.choose_accelerator(image).upper()
+            for n in NUMBERS
+        )
+        print(f"booting three guests with {' and '.join(dict.fromkeys(means))} ...")
         _create_network()
         for guest in testbed.guests:
             guest.create()

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from tools.vm.checks import Failure, eventually, require
 from tools.vm.guest import Guest
-from tools.vm.layout import NUMBERS, REPORT_PORT, SERVICE_PORT, VIRTUAL_IP, WORKSTATION
+from tools.vm.layout import REPORT_PORT, SERVICE_PORT, VIRTUAL_IP, WORKSTATION
 from tools.vm.manual import for_machine
 from tools.vm.observer import Observer, Run
 from tools.vm.workstation import Workstation
@@ -22,12 +22,12 @@ HTTP_TIMEOUT_S = 5
 
 
 class Testbed:
-    def __init__(self, directory: Path, kind: Callable[[int, Path], Guest]) -> None:
+    def __init__(self, directory: Path, guests: list[Guest]) -> None:
         self.directory = directory
         self.checkout = directory / "checkout"
         self.previous_release = directory / "previous"
         self.workstation = Workstation(directory / "workstation")
-        self.guests = [kind(number, directory) for number in NUMBERS]
+        self.guests = guests
         self.observer = Observer()
 
     @asynccontextmanager

@@ -55,6 +55,12 @@ class VirtualMachine(Guest):
     async def resume(self) -> None:
         await self._monitor.execute("cont")
 
+    async def limit_disk(self, *, iops: int, bytes_per_s: int) -> None:
+        """Without a limit, the disk is as fast as the host's page cache."""
+        separate = dict.fromkeys(("bps_rd", "bps_wr", "iops_rd", "iops_wr"), 0)
+        limits = {"device": "virtio0", "iops": iops, "bps": bytes_per_s, **separate}
+        await self._monitor.execute("block_set_io_throttle", limits)
+
     async def power_off(self) -> None:
         await self.pause()
         async with self.expecting_reset():

@@ -2,7 +2,7 @@
 """The service under the agent. It knows nothing of leases: it works until it is stopped.
 
 It answers every HTTP request with its member's id, and reports ten times a second that it runs.
-After SIGUSR1 it ignores SIGTERM.
+After SIGUSR1 it ignores SIGTERM. After SIGUSR2 it leaks memory.
 
 Usage: gateway --port PORT
 """
@@ -15,13 +15,18 @@ import sys
 from contextlib import suppress
 
 OBSERVER = ("10.0.0.254", 9002)
+LEAK_BYTES = 4 << 20
 
+leaked: list[bytes] = []
+signal.signal(signal.SIGUSR2, lambda *_: leaked.append(b""))
 signal.signal(signal.SIGUSR1, lambda *_: signal.signal(signal.SIGTERM, signal.SIG_IGN))
 member = os.environ["COORD_MEMBER"]
 report = f"program {member} {os.environ['COORD_TERM']} {os.getpid()}".encode()
 reports = socket.socket(type=socket.SOCK_DGRAM)
 server = socket.create_server(("", int(sys.argv[2])))
 while True:
+    if leaked:
+        leaked.append(b"x" * LEAK_BYTES)
     with suppress(OSError):
         reports.sendto(report, OBSERVER)
         if select.select([server], [], [], 0.1)[0]:

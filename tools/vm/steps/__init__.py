@@ -7,16 +7,19 @@ Each series gets new guests, which reach only each other and the test. By their 
 - deploy-postgres: the same for PostgreSQL. A row written through the router survives the drill.
 - jump-host: behind a jump host, with one hardened guest, a program is rolled out under load without
   a failed request. Then a host is replaced, a backup restored and coord uninstalled.
+- two-services: the guest with the primaries of a program and of PostgreSQL runs out of memory in
+  six ways, without and with swap. The units' settings apply, no two programs work at once, no row
+  is lost, the OOM killer spares coord, and all members return. The other guests are containers.
 - deploy-upgrade: `deploy` upgrades a cluster that the previous release's manual installed.
 - install: the manual installation, CA rotation, restore and upgrade, with power cuts, reboots,
   pauses and a frozen agent. Here and in deploy-upgrade, two copies of the service may run at once
   only after a pause.
 
 Emulated guests are too slow for the default lease, though their clocks run at real speed. The first
-three series use the timing that `deploy` proposes, and the other two set longer timeouts.
+four series use the timing that `deploy` proposes, and the other two set longer timeouts.
 
-Containers lose what they have not synced in a power cut. They leave out `pause` and `watchdog`,
-which need a kernel of their own, and add these:
+Containers lose what they have not synced in a power cut. They leave out `pause`, `watchdog` and
+the shortages of memory, which need a kernel of their own, and add these:
 
 - services: everyday work on PostgreSQL, MariaDB and a program with an SDK, 20 power cuts while an
   application writes, and a restore after the loss of two hosts.
@@ -36,6 +39,7 @@ from tools.vm.steps import (
     failures,
     install,
     life_cycle,
+    memory,
     node_unit,
     operation,
     pause,
@@ -62,6 +66,11 @@ LIFE_CYCLE: dict[str, Step] = {
     "replace-host": life_cycle.replace_host,
     "restore-database": life_cycle.restore,
     "uninstall": life_cycle.uninstall,
+}
+MEMORY: dict[str, Step] = {
+    "two-services": memory.deploy_services,
+    "memory": memory.fill_without_swap,
+    "memory-swap": memory.fill_with_swap,
 }
 MANUAL: dict[str, Step] = {
     "install": install.install,
@@ -109,6 +118,7 @@ SERIES: tuple[dict[str, Step], ...] = (
     {"deploy-postgres": deploy.deploy_postgres},
     {"deploy-upgrade": deploy_upgrade.upgrade},
     LIFE_CYCLE,
+    MEMORY,
     MANUAL,
     OPERATION,
     PYTHON_SERVICE,
@@ -117,13 +127,13 @@ SERIES: tuple[dict[str, Step], ...] = (
 )
 """Each starts on new guests. All of its steps but the last leave three working nodes."""
 STEPS = {name: step for series in SERIES for name, step in series.items()}
-VMS_ONLY = ("pause", "watchdog")
+VMS_ONLY = ("pause", "watchdog", *MEMORY)
 """They need a kernel of their own."""
 CONTAINERS_ONLY = (*OPERATION, *PYTHON_SERVICE, *DJANGO, *ADOPTION)
 """They need more CPU time than emulated guests have."""
 PREREQUISITES = (
     *("deploy", "jump-host", "install", "service", "services", "update-program"),
-    *("previous-release", "loaded-upgrade", "flask", "django"),
+    *("previous-release", "loaded-upgrade", "flask", "django", "two-services"),
 )
 """The other steps of their series need them."""
 

@@ -148,7 +148,11 @@ async def move_primaries(testbed: Testbed, host: str, groups: tuple[str, ...] = 
     await wait_until_well(testbed, groups)
 
 
-async def wait_until_well(testbed: Testbed, groups: tuple[str, ...] = GROUPS) -> None:
+async def wait_until_well(
+    testbed: Testbed, groups: tuple[str, ...] = GROUPS, harmless: str = ""
+) -> None:
+    """`harmless` is a part of the warnings that may remain."""
+
     async def check() -> None:
         status = await testbed.workstation.query("status")
         members = [one for group in status["groups"] for one in group["members"]]
@@ -157,6 +161,7 @@ async def wait_until_well(testbed: Testbed, groups: tuple[str, ...] = GROUPS) ->
         require(states == wanted, f"the members are {states}")
         # The nodes' own warnings do not count: that of elections on a busy host lasts ten minutes.
         warnings = [text for group in status["groups"] for text in group["warnings"]]
+        warnings = [text for text in warnings if not (harmless and harmless in text)]
         require(not warnings, f"status warns: {warnings}")
 
     await eventually(check, interval_s=2)
