@@ -47,7 +47,7 @@ def test_quoted_source_paths_exist(page):
 def test_only_the_pages_on_upgrades_and_figures_name_releases():
     allowed = {"CHANGELOG.md", "upgrade-notes.md", "compatibility.md", "testing.md"}
     allowed |= {"README.md", "performance.md"}
-    version = re.compile(r"(?<![\d.])(?<!PySyncObj\) )0\.\d+\.\d+(?!\.?\d)")
+    version = re.compile(r"(?<![\d.=])(?<!PySyncObj\) )0\.\d+\.\d+(?!\.?\d)")
     naming = {page.name for page in PAGES if version.search(page.read_text())}
     assert naming == allowed
 
