@@ -26,6 +26,7 @@ import argparse
 import asyncio
 import os
 import random
+import shutil
 import signal
 import subprocess
 import sys
@@ -113,6 +114,15 @@ async def inject_host_fault(
                 await testbed.primary(other_than=primary)
 
 
+async def free_space(group: PostgresGroup, primary: str) -> None:
+    """Keeps the small disks from filling up. An agent keeps the WAL of a rewind until an operator
+    deletes it, and each promotion copies the current segment, which these clients never fill."""
+    for kept in group.folder.glob("*/data.coord/replaced/*"):
+        shutil.rmtree(kept, ignore_errors=True)
+    async with await group.connect(primary) as server:
+        await server.execute("SELECT pg_switch_wal()")
+
+
 async def run_campaign(
     rounds: int, seed: int, synchronous: str, events: Sequence[str], nodes: int
 ) -> bool:
@@ -136,6 +146,7 @@ async def run_campaign(
             primary = await group.wait_until_healthy()
             # The group may look healthy only because the fault is not yet detected.
             await clients[MEMBERS.index(primary)].paid_after(time.monotonic())
+            await free_space(group, primary)
             print(
                 f"{event:<14} write downtime {longest_downtime_s(clients, started_s):5.2f} s, "
                 f"recovered after {time.monotonic() - started_s:5.2f} s, primary {primary}",
