@@ -1,6 +1,7 @@
 """The parts of scripts/long/test-vms that need no virtual machine."""
 
 import ast
+from functools import partial
 
 import pytest
 
@@ -32,18 +33,52 @@ def test_a_program_that_reports_after_its_successor_overlaps(second):
     assert [overlap.old, overlap.new] == observer.runs
 
 
-def test_the_sections_that_the_steps_name_exist():
-    calls = [
-        [argument.value for argument in node.args]
-        for source in ROOT.glob("tools/vm/**/*.py")
-        for node in ast.walk(ast.parse(source.read_text()))
-        if isinstance(node, ast.Call)
-        and getattr(node.func, "id", "") == "section"
-        and all(isinstance(argument, ast.Constant) for argument in node.args)
-    ]
-    assert len(calls) > 10
-    for page, heading in calls:
-        assert "`" in manual.section(page, heading).text
+class Lookups(ast.NodeVisitor):
+    """Evaluates a module's lookups in the manual, where their arguments are constants."""
+
+    def __init__(self):
+        self.names = {"section": manual.section, "partial": partial}
+        self.found, self.missing = 0, []
+
+    def visit_Constant(self, node):
+        return node.value
+
+    def visit_Name(self, node):
+        return self.names.get(node.id)
+
+    def visit_Assign(self, node):
+        self.names[ast.unparse(node.targets[0])] = self.visit(node.value)
+
+    def visit_NamedExpr(self, node):
+        self.names[node.target.id] = value = self.visit(node.value)
+        return value
+
+    def visit_Attribute(self, node):
+        owner = manual if ast.unparse(node.value) == "manual" else self.visit(node.value)
+        if isinstance(owner, manual.Section) or (owner, node.attr) == (manual, "section"):
+            return getattr(owner, node.attr)
+        return None
+
+    def visit_Call(self, node):
+        function, *arguments = map(self.visit, (node.func, *node.args))
+        keywords = {keyword.arg: self.visit(keyword.value) for keyword in node.keywords}
+        if function is None or None in (*arguments, *keywords.values()):
+            return None
+        try:
+            self.found += 1
+            return function(*arguments, **keywords)
+        except LookupError as error:
+            self.missing.append(str(error))
+            return None
+
+
+def test_the_manual_has_the_sections_and_commands_that_the_steps_run():
+    found, missing = 0, []
+    for source in ROOT.glob("tools/vm/**/*.py"):
+        (lookups := Lookups()).visit(ast.parse(source.read_text()))
+        found, missing = found + lookups.found, missing + lookups.missing
+    assert missing == []
+    assert found > 50
 
 
 def test_a_comment_in_a_code_block_does_not_end_a_section():

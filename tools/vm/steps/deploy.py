@@ -60,8 +60,9 @@ async def renew_certificates(testbed: Testbed) -> None:
     """Deploy renewed certificates without moving the primary."""
     workstation = testbed.workstation
     before = await primary_of(testbed, PROGRAM), await _require_one_program(testbed)
-    await workstation.run(section("how-to/install.md", "## Next steps").inline("certs renew"))
-    await run_deploy(testbed)
+    renew, deploy = commands(section("how-to/security.md", "## Renew certificates").block())
+    await workstation.run(renew)
+    await run_deploy(testbed, deploy)
     for guest in testbed.guests:
         connect = f"openssl s_client -connect {guest.address}:7201 2>&1 || true"
         own = f"openssl x509 -in certs/{guest.name}.crt"
