@@ -6,7 +6,8 @@ import signal
 import pytest
 
 from coord.agent.databases.storage.flags import Flag
-from tools.harness.databases import Host, wait_for
+from tools import polling
+from tools.harness.databases import SQL_ERRORS, Host, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["mariadb", "mysql"])]
 
@@ -108,6 +109,30 @@ def test_a_standby_with_a_damaged_log_catches_up_with_the_same_primary(make_clus
     b.start()
     cluster.wait_for_standby(b, a)
     assert b.count() == ROWS
+    assert b.log().count("copying the data") == 1
+
+
+def test_a_standby_keeps_the_intact_commits_before_the_damage(make_cluster):
+    cluster = make_cluster(synchronous="strict", lease="10s", max_failovers=0)
+    a, b, _ = cluster.hosts
+    cluster.bootstrap(a, b)
+    wait_for(lambda: len(cluster.promotable()) == 2)
+    b.sql("STOP REPLICA SQL_THREAD")
+    commits, rows = 2000, 200
+    a.sql(*["INSERT INTO shop.t VALUES " + ",".join(["(1)"] * rows)] * commits)
+    cluster.crash(b)
+    overwrite(b.data / index(b).read_text().split()[-1], -2 * SECTOR)
+    b.start()
+
+    def follows():
+        if b.log().count("replicating from") > 1:
+            return True
+        return any(value != "No" for key, value in b.replica_status().items() if "IO_Run" in key)
+
+    # Before it can have received them again.
+    polling.wait_for(follows, timeout_s=60, interval_s=0.01, ignoring=SQL_ERRORS)
+    cluster.crash(a)
+    wait_for(lambda: b.count() >= (commits - 1) * rows)
     assert b.log().count("copying the data") == 1
 
 

@@ -69,9 +69,6 @@ class Context:
         self._clock = clock
         self.peer_states: dict[str, ServerState] = {}
         """The last state read from each peer for the lineage tracker, by address."""
-        self.relay_log_damaged = False
-        """The server has started with a damaged relay log, which has not been replaced yet. MySQL's
-        applier retries a missing file forever, and reports no error."""
         self.problem = ""
         """Why this copy must not be promoted, or empty; part of the driver's `problem`. The start,
         the standby's monitor and the promotion all set it, and it outlasts a restart of the

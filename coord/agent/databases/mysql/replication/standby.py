@@ -451,20 +451,16 @@ class StandbyMonitor:
             replica is None
             or not context.server.uses_source(replica.row, source.address)
             or self._relay_log_error
-            or context.relay_log_damaged
             or self.credentials_changed
         ):
             log.info("replicating from %s", source.address)
             self._needed_by = source.address if acks else ""
-            if context.relay_log_damaged:
-                context.tracker.reset()  # It may count transactions that follow the damage.
-            elif replica and replica.source == source.address:
+            if replica and replica.source == source.address:
                 try:  # The relay log may hold the only other copy of this primary's last commits.
                     await control.drain()
                 except StorageError:
                     context.tracker.reset()
             await control.change_source(source.address)
-            context.relay_log_damaged = False
             self._started(source)
         elif self._term != source.term or (
             replica.connected and replica.applying and own.ack_active != acks

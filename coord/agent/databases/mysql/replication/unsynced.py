@@ -24,14 +24,14 @@ log = logging.getLogger("coord.agent")
 
 async def check_relay_log(context: Context) -> None:
     """Makes a standby with a damaged relay log unproven. Call it before `before_start`."""
-    server, context.relay_log_damaged = context.server, False
+    server = context.server
     if not server.marked(Flag.BEHIND):
         return
     if damage := await server.relay_log_damage(rebooted=not continuity.unchanged(server.data)):
         log.warning("%s; it may lack acknowledged commits until it has caught up", damage)
         server.mark(Flag.UNSYNCED)
         context.tracker.reset()
-        context.relay_log_damaged = True
+        server.reserve_relay_log()
 
 
 def before_start(context: Context) -> str:

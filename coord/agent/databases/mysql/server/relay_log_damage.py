@@ -40,6 +40,17 @@ def find_damage(data: Path, index: Path, base: Path, *, rebooted: bool) -> str:
     return ""
 
 
+def reserve_newest(data: Path, index: Path) -> None:
+    """Creates the newest listed file if it is missing. Blocks, and raises OSError.
+
+    MySQL would use its name again and list it twice, and its applier would then read it forever.
+    At an empty file the applier fails, after it has applied what is intact.
+    """
+    for entry in listed_files(index)[-1:] if index.exists() else ():
+        if _number(path := data / entry) >= 0 and not path.exists():
+            path.touch()
+
+
 def _has_transaction(path: Path, *, rebooted: bool) -> bool:
     """Reads the whole file."""
     return bool({event.kind for event in events([path], rebooted=rebooted)} - BOOKKEEPING)
