@@ -93,7 +93,7 @@ def test_no_member_is_promoted_without_a_damaged_logs_commits(make_cluster, dama
     assert b.log().count("may lack acknowledged commits") == found
 
 
-@pytest.mark.parametrize("damage", ["middle", "missing", "earlier missing"])
+@pytest.mark.parametrize("damage", ["middle", "missing", "earlier missing", "zeros in the index"])
 def test_a_standby_with_a_damaged_log_catches_up_with_the_same_primary(make_cluster, damage):
     cluster = make_cluster(synchronous="on", lease="10s")
     a, b, _ = cluster.hosts

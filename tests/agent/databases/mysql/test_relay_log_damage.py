@@ -5,7 +5,7 @@ import zlib
 
 import pytest
 
-from coord.agent.databases.mysql.server.relay_log_damage import find_damage
+from coord.agent.databases.mysql.server.relay_log_damage import find_damage, repair_index
 from coord.agent.databases.mysql.server.relay_logs import unapplied
 from coord.errors import StorageError
 
@@ -95,6 +95,25 @@ def test_damage_is_found_before_the_start_and_in_the_replay(write, files):
     assert "damaged in relay.000001" in damage(index)
     with pytest.raises(StorageError, match="damaged"):
         last(index)
+
+
+def test_a_missing_newest_file_is_created_and_remains_damage(write):
+    index = write(None, LOG, None)
+    repair_index(index.parent, index)
+    sizes = {path.suffix: path.stat().st_size for path in index.parent.glob("relay.0*")}
+    assert sizes == {".000002": len(LOG), ".000003": 0}
+    assert "damaged in relay.000003" in damage(index)
+
+
+@pytest.mark.parametrize(("offset", "kept"), [(0, 0), (14, 0), (15, 1), (33, 2), (None, 3)])
+def test_the_index_ends_before_an_entry_with_zeros(write, offset, kept):
+    index = write(LOG, LOG, LOG)
+    content = index.read_bytes()
+    if offset is not None:
+        index.write_bytes(content[:offset] + b"\0" + content[offset + 1 :])
+    repair_index(index.parent, index)
+    assert index.read_bytes().splitlines() == content.splitlines()[:kept]
+    assert [path.read_bytes() for path in index.parent.glob("relay.0*")] == [LOG] * 3
 
 
 def test_what_follows_a_gap_is_never_applied(write):

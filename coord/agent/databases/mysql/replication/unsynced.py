@@ -31,7 +31,7 @@ async def check_relay_log(context: Context) -> None:
         log.warning("%s; it may lack acknowledged commits until it has caught up", damage)
         server.mark(Flag.UNSYNCED)
         context.tracker.reset()
-        server.reserve_relay_log()
+        server.repair_relay_log_index()  # This may hide the damage, so it follows the mark.
 
 
 def before_start(context: Context) -> str:

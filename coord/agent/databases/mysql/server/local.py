@@ -16,7 +16,7 @@ from coord.agent.databases.mysql.config.options import Options, is_on, quoted, r
 from coord.agent.databases.mysql.config.settings import ServerSettings
 from coord.agent.databases.mysql.server.connections import QUERY_TIMEOUT_S, Connections, Row
 from coord.agent.databases.mysql.server.provisioning import Provisioner
-from coord.agent.databases.mysql.server.relay_log_damage import find_damage, reserve_newest
+from coord.agent.databases.mysql.server.relay_log_damage import find_damage, repair_index
 from coord.agent.databases.mysql.server.reload import Reloader
 from coord.agent.databases.storage import files
 from coord.agent.databases.storage.data_directory import MYSQL, DataDirectory
@@ -103,11 +103,11 @@ class Server:
             index = log_index(self.data, options, "relay-log")
             return await asyncio.to_thread(find_damage, self.data, index, base, rebooted=rebooted)
 
-    def reserve_relay_log(self) -> None:
-        """See `reserve_newest`."""
+    def repair_relay_log_index(self) -> None:
+        """See `repair_index`."""
         with self._file_errors():
             index = log_index(self.data, self._configuration.effective(), "relay-log")
-            reserve_newest(self.data, index)
+            repair_index(self.data, index)
 
     def directories(self) -> Iterator[Path]:
         """Yield the directories that the server writes to, or will once it is started."""

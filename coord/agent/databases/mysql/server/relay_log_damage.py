@@ -3,6 +3,7 @@
 It must precede the start, at which MySQL cuts off what it cannot read.
 """
 
+import os
 from pathlib import Path
 
 from coord.agent.databases.mysql.server.log_events import (
@@ -40,13 +41,16 @@ def find_damage(data: Path, index: Path, base: Path, *, rebooted: bool) -> str:
     return ""
 
 
-def reserve_newest(data: Path, index: Path) -> None:
-    """Creates the newest listed file if it is missing. Blocks, and raises OSError.
-
-    MySQL would use its name again and list it twice, and its applier would then read it forever.
-    At an empty file the applier fails, after it has applied what is intact.
-    """
-    for entry in listed_files(index)[-1:] if index.exists() else ():
+def repair_index(data: Path, index: Path) -> None:
+    """Lets the server apply what precedes the damage, and then replace the log. Raises OSError."""
+    if not index.exists():
+        return
+    # With zeros in an entry, RESET REPLICA can fail forever.
+    intact, zero, _ = index.read_bytes().partition(b"\0")
+    if zero:
+        os.truncate(index, intact.rfind(b"\n") + 1)
+    # MySQL would use a missing newest file's name again, list it twice, and read it forever.
+    for entry in listed_files(index)[-1:]:
         if _number(path := data / entry) >= 0 and not path.exists():
             path.touch()
 
