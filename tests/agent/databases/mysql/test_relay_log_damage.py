@@ -105,6 +105,13 @@ def test_a_missing_newest_file_is_created_and_remains_damage(write):
     assert "damaged in relay.000003" in damage(index)
 
 
+def test_a_file_in_a_missing_directory_is_left_to_the_server(write):
+    index = write()
+    index.write_text("./moved/relay.000001\n")
+    repair_index(index.parent, index)
+    assert list(index.parent.iterdir()) == [index]
+
+
 @pytest.mark.parametrize(("offset", "kept"), [(0, 0), (14, 0), (15, 1), (33, 2), (None, 3)])
 def test_the_index_ends_before_an_entry_with_zeros(write, offset, kept):
     index = write(LOG, LOG, LOG)

@@ -107,7 +107,7 @@ class Server:
         """See `repair_index`."""
         with self._file_errors():
             index = log_index(self.data, self._configuration.effective(), "relay-log")
-            repair_index(self.data, index)
+            repair_index(self.data, index, self.settings)
 
     def directories(self) -> Iterator[Path]:
         """Yield the directories that the server writes to, or will once it is started."""

@@ -12,6 +12,8 @@ from coord.agent.databases.mysql.server.log_events import (
     events,
     listed_files,
 )
+from coord.agent.databases.settings import Database
+from coord.agent.databases.storage import files
 
 
 def find_damage(data: Path, index: Path, base: Path, *, rebooted: bool) -> str:
@@ -41,7 +43,7 @@ def find_damage(data: Path, index: Path, base: Path, *, rebooted: bool) -> str:
     return ""
 
 
-def repair_index(data: Path, index: Path) -> None:
+def repair_index(data: Path, index: Path, owner: Database | None = None) -> None:
     """Lets the server apply what precedes the damage, and then replace the log. Raises OSError."""
     if not index.exists():
         return
@@ -51,8 +53,9 @@ def repair_index(data: Path, index: Path) -> None:
         os.truncate(index, intact.rfind(b"\n") + 1)
     # MySQL would use a missing newest file's name again, list it twice, and read it forever.
     for entry in listed_files(index)[-1:]:
-        if _number(path := data / entry) >= 0 and not path.exists():
-            path.touch()
+        path = data / entry
+        if _number(path) >= 0 and path.parent.is_dir() and not os.path.lexists(path):
+            files.write(path, "", owner)
 
 
 def _has_transaction(path: Path, *, rebooted: bool) -> bool:
