@@ -2,6 +2,7 @@
 
 import struct
 import zlib
+from types import SimpleNamespace
 
 import pytest
 
@@ -98,18 +99,31 @@ def test_damage_is_found_before_the_start_and_in_the_replay(write, files):
 
 
 def test_a_missing_newest_file_is_created_and_remains_damage(write):
-    index = write(None, LOG, None)
+    index = write(LOG, None, None)
     repair_index(index.parent, index)
     sizes = {path.suffix: path.stat().st_size for path in index.parent.glob("relay.0*")}
-    assert sizes == {".000002": len(LOG), ".000003": 0}
+    assert sizes == {".000001": len(LOG), ".000003": 0}
     assert "damaged in relay.000003" in damage(index)
 
 
-def test_a_file_in_a_missing_directory_is_left_to_the_server(write):
+@pytest.mark.parametrize("entry", ["./moved/relay.000001", "./relay.0?"])
+def test_an_unusable_entry_is_left_to_the_server(write, entry):
     index = write()
-    index.write_text("./moved/relay.000001\n")
+    index.write_text(f"{entry}\n")
     repair_index(index.parent, index)
     assert list(index.parent.iterdir()) == [index]
+
+
+def test_a_missing_index_is_left_to_the_server(tmp_path):
+    repair_index(tmp_path, tmp_path / "relay.index")
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.needs("root")
+def test_a_created_file_belongs_to_the_server(write):
+    index = write(None)
+    repair_index(index.parent, index, SimpleNamespace(owner=(123, 456)))
+    assert index.with_suffix(".000001").stat().st_uid == 123
 
 
 @pytest.mark.parametrize(("offset", "kept"), [(0, 0), (14, 0), (15, 1), (33, 2), (None, 3)])
@@ -117,7 +131,7 @@ def test_the_index_ends_before_an_entry_with_zeros(write, offset, kept):
     index = write(LOG, LOG, LOG)
     content = index.read_bytes()
     if offset is not None:
-        index.write_bytes(content[:offset] + b"\0" + content[offset + 1 :])
+        index.write_bytes(content[:offset] + b"\0" + content[offset + 1 :] + b"\0")
     repair_index(index.parent, index)
     assert index.read_bytes().splitlines() == content.splitlines()[:kept]
     assert [path.read_bytes() for path in index.parent.glob("relay.0*")] == [LOG] * 3

@@ -1,6 +1,6 @@
-"""Looks for damage in a stopped replica's relay log, which its server would take for the end.
+"""Finds damage in a stopped replica's relay log, and repairs its index.
 
-It must precede the start, at which MySQL cuts off what it cannot read.
+Both must precede the start, at which MySQL takes what it cannot read for the end, and cuts it off.
 """
 
 import os
@@ -44,7 +44,10 @@ def find_damage(data: Path, index: Path, base: Path, *, rebooted: bool) -> str:
 
 
 def repair_index(data: Path, index: Path, owner: Database | None = None) -> None:
-    """Lets the server apply what precedes the damage, and then replace the log. Raises OSError."""
+    """Cuts the index before an entry with zeros, and creates its newest file if that is missing.
+
+    The server can then apply what precedes the damage, and replace the log. Raises OSError.
+    """
     if not index.exists():
         return
     # With zeros in an entry, RESET REPLICA can fail forever.
