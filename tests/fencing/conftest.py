@@ -1,12 +1,23 @@
-"""A private PostgreSQL server for the tests of its guards."""
+"""Separate terms for each test, and a private PostgreSQL server for the tests of its guards."""
 
+import os
 from collections.abc import Iterator
 
 import psycopg
 import pytest
 
+from coord.fencing import term_file
 from coord.fencing.postgres import PostgresGuard
 from tests.support.fencing.postgres import postgres_server
+
+
+@pytest.fixture(autouse=True)
+def _own_terms(monkeypatch):
+    """scripts/mutate forks pytest, which would then share its terms like a server's worker."""
+    server_id, pid = term_file._server_id, os.getpid()
+    monkeypatch.setattr(
+        term_file, "_server_id", lambda: server_id() if os.getpid() != pid else None
+    )
 
 
 @pytest.fixture(scope="session")
