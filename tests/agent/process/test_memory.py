@@ -36,12 +36,17 @@ resource.setrlimit(resource.RLIMIT_MEMLOCK, (%d << 10,) * 2)
 
 
 def mappings(pid):
-    """The access, name, whether it is locked, and whether it is all in memory."""
+    """The access, name, whether it is locked, and whether it is all in memory. Leaves out
+    droppable mappings, such as glibc 2.41's for getrandom: they are never locked or swapped."""
     pattern = (
         r"(?ms)^\w+-\w+ (\S+) \S+ \S+ \d+ *(.*?)$.*?^Size: +(\d+).*?^Rss: +(\d+).*?^VmFlags:(.*?)$"
     )
     found = re.findall(pattern, Path(f"/proc/{pid}/smaps").read_text())
-    return [(access, name, " lo" in flags, size == rss) for access, name, size, rss, flags in found]
+    return [
+        (access, name, " lo" in flags, size == rss)
+        for access, name, size, rss, flags in found
+        if " dp" not in flags
+    ]
 
 
 def code_in_memory(pid):
