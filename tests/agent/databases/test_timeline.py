@@ -33,3 +33,10 @@ def test_pg_control_gives_the_system_identifier() -> None:
     assert (control.data, control.timeline, control.checkpoint) == ("7300000000000000001", 3, 40)
     with pytest.raises(ValueError, match="truncated"):
         read_control(b"")
+
+
+@pytest.mark.parametrize("state", range(7))
+def test_a_primary_and_a_standby_are_both_shut_down_after_their_checkpoint(state):
+    control = read_control(struct.pack("=QIIi4xqQQI", 7, 1300, 1, state, 0, 40, 8, 3))
+    assert control.is_shut_down == (state in (1, 2))
+    assert control.clean == (state == 1)

@@ -117,6 +117,7 @@ def test_an_unusable_entry_is_left_to_the_server(write, entry):
 def test_a_missing_index_is_left_to_the_server(tmp_path):
     repair_index(tmp_path, tmp_path / "relay.index")
     assert list(tmp_path.iterdir()) == []
+    assert damage(tmp_path / "relay.index") == ""
 
 
 @pytest.mark.needs("root")
@@ -180,12 +181,26 @@ def test_the_replay_covers_a_transaction_only_with_its_last_event(
     assert found == ("relay.000001", SECOND, "0-1-4" if is_complete else "0-1-3", {1})
 
 
-def test_a_commit_without_a_checksum_ends_a_transaction(write):
-    def unchecked(kind, body):
-        return struct.pack("<4xBII6x", kind, 1, 19 + len(body)) + body
+def unchecked(kind, body, length=None):
+    return struct.pack("<4xBII6x", kind, 1, length or 19 + len(body)) + body
 
-    begin = unchecked(162, struct.pack("<QIB", 1, 0, 0))
-    assert last(write(b"\xfebin" + begin + unchecked(2, b"db\0COMMIT"))) == "0-1-1"
+
+UNCHECKED_BEGIN = b"\xfebin" + unchecked(162, struct.pack("<QIB", 1, 0, 0))
+
+
+def test_a_commit_without_a_checksum_ends_a_transaction(write):
+    assert last(write(UNCHECKED_BEGIN + unchecked(2, b"db\0COMMIT"))) == "0-1-1"
+
+
+@pytest.mark.parametrize(("kind", "length"), [(0, None), (23, 100_000)], ids=["type", "length"])
+def test_damage_before_a_commit_is_found_without_checksums(write, kind, length):
+    rest = unchecked(kind, b"row", length) + unchecked(16, b"x" * 8) + NEXT[:10]
+    assert f"at offset {len(UNCHECKED_BEGIN)}" in damage(write(UNCHECKED_BEGIN + rest))
+
+
+def test_an_event_that_the_replica_has_written_needs_no_checksum(write):
+    index = write(LOG + unchecked(4, b"the next file") + NEXT)
+    assert (last(index), damage(index)) == ("0-1-4", "")
 
 
 def test_the_replay_begins_in_the_file_of_its_position(write):
@@ -200,9 +215,12 @@ def test_the_replay_skips_the_rest_of_a_transaction_that_began_before_its_positi
     assert unapplied(index.parent, index, "relay.000001", commit, "0-1-1").offset == SECOND
 
 
-def test_an_encrypted_log_is_not_taken_for_an_empty_one(write):
+@pytest.mark.parametrize(
+    "log", [NEW + event(164, b"key"), b"\xfdbin key"], ids=["mariadb", "mysql"]
+)
+def test_an_encrypted_log_is_not_taken_for_an_empty_one(write, log):
     with pytest.raises(StorageError, match="encrypted"):
-        last(write(NEW + event(164, b"key")), unproven=True)
+        last(write(log), unproven=True)
 
 
 def test_the_replay_skips_damage_before_its_position(write):

@@ -1,5 +1,6 @@
 """When the silence of a WAL client counts during a shutdown."""
 
+import asyncio
 import os
 import socket
 import subprocess
@@ -129,3 +130,13 @@ async def test_a_shutdown_ends_only_the_senders_that_it_waits_for_in_vain(
     control.is_shut_down = True
     await eventually(lambda: "idle" in signalled)
     assert "needed" not in signalled
+
+
+async def test_a_new_watch_replaces_the_previous_one():
+    others = asyncio.all_tasks()
+    clients = SilentClients(Mock(), Mock(), Mock())
+    clients.start()
+    (first,) = asyncio.all_tasks() - others
+    clients.start(expects_shutdown=True)
+    await eventually(first.cancelled)
+    assert len(asyncio.all_tasks() - others) == 1
