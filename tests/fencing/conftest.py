@@ -12,12 +12,12 @@ from tests.support.fencing.postgres import postgres_server
 
 
 @pytest.fixture(autouse=True)
-def _own_terms(monkeypatch):
+def _own_terms():
     """scripts/mutate forks pytest, which would then share its terms like a server's worker."""
     server_id, pid = term_file._server_id, os.getpid()
-    monkeypatch.setattr(
-        term_file, "_server_id", lambda: server_id() if os.getpid() != pid else None
-    )
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(term_file, "_server_id", lambda: server_id() if os.getpid() != pid else None)
+        yield
 
 
 @pytest.fixture(scope="session")

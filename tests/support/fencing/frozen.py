@@ -121,7 +121,8 @@ def rpc(_, *targets):
     for _, call, _ in calls:
         with suppress(grpc.RpcError):
             list(call)
-        assert call.code().name in ("CANCELLED", "FAILED_PRECONDITION"), call
+        # The server resets the connection of a client that has read nothing for 20 s.
+        assert call.code().name in ("CANCELLED", "FAILED_PRECONDITION", "UNAVAILABLE"), call
 
 
 if __name__ == "__main__":
