@@ -83,15 +83,6 @@ def test_the_headline_takes_each_cell_from_the_part_that_measures_it():
     assert table.endswith("Measured with coord 1.0.0.")
 
 
-def test_the_headline_says_if_its_hosts_did_not_boot_together():
-    def format_cut(**times):
-        part = make_part("coord_postgres", "power_cut", 1, **times)
-        return TABLES["headline"]({"hosts-coord-postgres": part})
-
-    assert "booted in turn" in format_cut()
-    assert "in turn" not in format_cut(boot_s=2.9)
-
-
 def test_the_readme_shows_the_published_results():
     records, readme = add_published({}), (ROOT / "README.md").read_text()
     blocks = {name: format_table(records) for name, format_table in TABLES.items()}

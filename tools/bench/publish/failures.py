@@ -46,8 +46,6 @@ WAITS = {
     OWN_ROUTER: "The longest request with that router",
 }
 ROWS = ("reboot", "lost_host", OWN_ROUTER, "power_cut", *GROUPS["pauses"])
-BOOTED_IN_TURN = "\n\nThe hosts booted in turn, which lengthened the power cut."
-"""For results without `boot_s`, which are from coord 0.6.0."""
 
 
 def format_table(
@@ -68,8 +66,7 @@ def format_table(
             if row in WAITS:
                 lines.append([WAITS[row], *map(format_wait, results)])
     lines.append(["Acknowledged commits lost", *map(format_lost, found.values())])
-    cuts = (one["power_cut"] for one in found.values() if "power_cut" in one)
-    return format_rows(lines) + ("" if all("boot_s" in cut for cut in cuts) else BOOTED_IN_TURN)
+    return format_rows(lines)
 
 
 def _collect(
