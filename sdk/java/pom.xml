@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>invalid.coord</groupId>
   <artifactId>coord</artifactId>
-  <version>0.7.0</version>
+  <version>0.8.0</version>
   <description>Makes sure that only one instance of a service does the work.</description>
 
   <properties>

@@ -4,7 +4,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/vm-test"
-PREVIOUS_RELEASE = "cc825953"
+PREVIOUS_RELEASE = "a15107fa"
 
 NUMBERS = (1, 2, 3)
 """Guest N is the node nN at 10.0.0.N, as in docs/how-to/install-manually.md."""

@@ -89,6 +89,7 @@ RELEASES = (
     Release("916a991", level=12),
     Release("69d5c5f", level=14),
     Release("cc82595", level=14),
+    Release("a15107f", level=14),
 )
 """Oldest first."""
 

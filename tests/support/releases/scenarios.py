@@ -10,6 +10,7 @@ import grpc
 
 import coord.sync
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
+from coord.deployment.driver_settings import Target, postgres_url
 from tests.support import pki
 from tests.support.client.programs import Programs
 from tools.polling import TIMEOUT_S, wait_for
@@ -129,6 +130,20 @@ def gunicorn(host, name, app="wsgiref.simple_server:demo_app"):
 def django(host, name):
     host.write("mysite/settings.py", "SECRET_KEY = 'test'")
     gunicorn(host, name, "mysite.wsgi")
+
+
+@runs("django-0.py", "django-1.py")
+def django_settings(host, name):
+    """The end of a project's settings, with the URL that `deploy` gives a service."""
+    url = postgres_url(Target("orders", [("n1", 6432), ("n2", 6432)], None, True, False, "ca.crt"))
+    host.write("secret-key", "test\n")
+    host.write("settings.py", f"from pathlib import Path\nBASE_DIR = Path()\n{host.read(name)}")
+    script = (
+        "from django.db import connection; login = connection.get_connection_params(); "
+        "print(*(login[key] for key in ('host', 'port', 'dbname', 'sslmode')))"
+    )
+    program = host.start("-c", script, DATABASE_URL=url, DJANGO_SETTINGS_MODULE="settings")
+    assert "n1,n2 6432 orders verify-full" in program.finish()
 
 
 @runs("tasks.py")
