@@ -14,8 +14,6 @@ and `client/lease/tracker.py` for the member's half.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from coord.compat import NAMES as _ALIASES
-
 if TYPE_CHECKING:
     from coord import client as client
     from coord import config as config
@@ -33,14 +31,9 @@ if TYPE_CHECKING:
     from coord.core.keys import slot_for
     from coord.core.replication import Replication, ReplicationState, SyncMode
 
-    # Type checkers cannot read `compat.NAMES`.
-    Company = SharedConnection
-    Tenure = Grant
-
 __all__ = [
     "Change",
     "Client",
-    "Company",
     "ConnectionStatus",
     "Grant",
     "LockGrant",
@@ -51,7 +44,6 @@ __all__ = [
     "ReplicationState",
     "SharedConnection",
     "SyncMode",
-    "Tenure",
     "Tls",
     "current_grant",
     "fencing",
@@ -96,7 +88,6 @@ if not TYPE_CHECKING:  # Type checkers would accept every name.
     def __getattr__(name: str) -> object:
         """Imports the SDK on first use. coord's own programs import this package too: they do not
         need the SDK, and must configure gRPC before it is loaded."""
-        name = _ALIASES["coord"].get(name, name)
         if name in _DEFINED_IN:
             return getattr(import_module(_DEFINED_IN[name]), name)
         if name in _SUBMODULES:

@@ -31,11 +31,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import ClassVar, NamedTuple
 
-from coord.compat import add_aliases
-
 __all__ = [
-    "BY_NAME",
-    "BY_REASON",
     "AlreadyExists",
     "BrokenInvariant",
     "ConfigError",
@@ -57,13 +53,6 @@ __all__ = [
     "TooMuch",
     "Unauthenticated",
     "Unavailable",
-    "after_change",
-    "cause_text",
-    "correct_legacy_error",
-    "error_from_name",
-    "reason_of",
-    "rejected_at",
-    "settles_request",
 ]
 
 
@@ -241,26 +230,3 @@ def after_change(done: str, **facts: object) -> Iterator[None]:
 def cause_text(error: Exception) -> str:
     """The message without its claim that nothing changed, for quoting in an OutcomeUnknown."""
     return str(error).partition("; nothing was changed")[0]
-
-
-_UNRELIABLE = (
-    "reaches no majority of the cluster; nothing was changed",
-    "was lost before it answered",
-    "the change before it is not finished on all nodes",
-    "leads the cluster and could not hand over",
-)
-"""Nodes below feature level 3 send these as Unavailable even if the command is in a log. Only the
-text identifies them, so newer nodes must not use it for an Unavailable."""
-
-
-def correct_legacy_error(error: CoordError) -> CoordError:
-    """Converts an older node's Unavailable to OutcomeUnknown if the change may still take
-    effect."""
-    if isinstance(error, Unavailable) and any(text in error.message for text in _UNRELIABLE):
-        return OutcomeUnknown(
-            f"{cause_text(error)}; the request may still take effect", **error.facts
-        )
-    return error
-
-
-add_aliases(globals())

@@ -123,7 +123,7 @@ class LockedCommand:
             on_demote=self._on_demote,
             end_stuck_callbacks=False,  # The guardian bounds the wait in `_on_demote`.
             clock=self._clock,
-            tracker=tracker,
+            _tracker=tracker,
         )
         request_lock(
             self._member, wait=request.wait, create=request.create, min_hold_ms=request.min_hold_ms

@@ -32,5 +32,4 @@ from coord.system.imports import import_on_use
 # on its first import, which the modules of this package do after this line.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
-# `channel`, `company` and `session` are old paths: see `coord.compat`.
-import_on_use(globals(), "aio", "channel", "company", "session", "witness")
+import_on_use(globals(), "aio", "channel", "witness")

@@ -31,7 +31,6 @@ from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.stream import StreamFactory
 from coord.client.witness import VARIABLE, refuse_group_of_own_agent, register, register_child
-from coord.compat import MemberAliases, accept_old_keywords
 from coord.core.ids import SessionId
 from coord.core.replication import Replication, shorten
 from coord.errors import InvalidArgument, Unavailable
@@ -45,7 +44,7 @@ from coord.wire.replication import encode_replication
 __all__ = ["Client", "Member"]
 
 
-class Member(MemberAliases):
+class Member:
     """A member of a group, in an `async with` block or between `start` and `close`.
 
     >>> async def serve():
@@ -72,7 +71,6 @@ class Member(MemberAliases):
     docs/how-to/sdk-stopping.md says when that happens, and which threads and processes count.
     """
 
-    @accept_old_keywords
     def __init__(
         self,
         group: str,
@@ -100,7 +98,7 @@ class Member(MemberAliases):
         discover: bool | NodeDirectory = True,
         clock: Clock | None = None,
         rng: RandomSource | None = None,
-        tracker: LeaseTracker | None = None,
+        _tracker: LeaseTracker | None = None,
         end_stuck_callbacks: bool = True,
         track_work: bool = True,
         failsafe_address: str = "",
@@ -171,7 +169,7 @@ class Member(MemberAliases):
         self._prepare_move: Callable[[], Awaitable[None]] | None = None
         self._close_sessions: Callable[[], Awaitable[None]] | None = None
         """The agent sets both before it joins, since a move may be under way after a reload."""
-        self._tracker = tracker
+        self._tracker = _tracker
         self._end_stuck_callbacks = end_stuck_callbacks
         self._track_work = track_work
         self._failsafe = Addresses(failsafe_address, failsafe_listen)
@@ -182,7 +180,7 @@ class Member(MemberAliases):
         self._left_block = False
         self._block_failed = False
         """An error ended the `with` block, so a successor should not wait for routers."""
-        self.pool_factory = self._create_pool
+        self._pool_factory = self._create_pool
         """Creates the member's connections. `SharedConnection` replaces it."""
         self._incarnation_prefix = ""
         self._open_request = member_pb2.Open(
@@ -469,7 +467,7 @@ class Member(MemberAliases):
         self._runner = SessionRunner(
             self._open_request,
             self._registration,
-            self.pool_factory(),
+            self._pool_factory(),
             on_promote=on_promote,
             on_demote=on_demote,
             on_at_risk=on_at_risk,

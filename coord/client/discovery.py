@@ -30,7 +30,6 @@ from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.pool import ChannelPool
 from coord.client.transport.refusals import Refusals
 from coord.client.transport.survey import Metadata
-from coord.compat import accept_old_keywords
 from coord.core.lock_names import group_for
 from coord.errors import ACCESS_ERRORS, CoordError, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
@@ -67,7 +66,6 @@ class Client:
     use it once the client or its loop has been closed. A watch stays with its first loop.
     """
 
-    @accept_old_keywords
     def __init__(
         self,
         endpoints: str | Sequence[str] | None = None,

@@ -5,7 +5,6 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
 from coord.api.v1 import discovery_pb2, types_pb2
-from coord.compat import add_aliases
 from coord.core.replication import Replication
 from coord.wire.replication import decode_replication
 
@@ -147,6 +146,3 @@ def change_from_proto(group: types_pb2.Group, response: discovery_pb2.WatchRespo
         primaries={primary.slot: primary for primary in primaries if primary},
         transitions=tuple(one for one in response.transitions if one.group == group.name),
     )
-
-
-add_aliases(globals())

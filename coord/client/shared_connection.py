@@ -20,7 +20,6 @@ from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.hedging import Unanswered
 from coord.client.transport.stream import GrpcStream, OnEnd, OnMessage, SessionStream, StreamFactory
-from coord.compat import SharedConnectionAliases, accept_old_keywords, add_aliases
 from coord.errors import CoordError, Rejected, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
 from coord.system import SystemRandomSource
@@ -41,7 +40,7 @@ BATCHES_PER_INTERVAL_MAX: Final = 3
 """More batches than this per stream and heartbeat interval trigger a realignment."""
 
 
-class SharedConnection(SharedConnectionAliases):
+class SharedConnection:
     """Creates members that share their connections. Those that are started at the same time must
     run in one event loop: in any other, `start` raises Conflict.
 
@@ -53,7 +52,6 @@ class SharedConnection(SharedConnectionAliases):
     _is_kept = False
     """Whether streams stay open without members, as those of locks do."""
 
-    @accept_old_keywords
     def __init__(
         self,
         *,
@@ -76,9 +74,9 @@ class SharedConnection(SharedConnectionAliases):
             "rng": rng or SystemRandomSource(),
         }
         self._streams: dict[str, _MultiplexedStream] = {}
-        self.batch_window_s = 0.0
+        self._batch_window_s = 0.0
         """How long a heartbeat waits for others; 0 until a session has reported its interval."""
-        self.batches_sent = 0
+        self._batches_sent = 0
         """Heartbeat batches sent since the last alignment check."""
         self._align_timer: asyncio.TimerHandle | None = None
         self._multiplex = True
@@ -108,7 +106,7 @@ class SharedConnection(SharedConnectionAliases):
             **self._options,
             **own,
         )
-        created.pool_factory = lambda: self._attach(created)
+        created._pool_factory = lambda: self._attach(created)
         return created
 
     def _attach(self, member: Member) -> StreamFactory:
@@ -118,7 +116,7 @@ class SharedConnection(SharedConnectionAliases):
         self._members[member] = None
         return _MemberPool(self, member, self._pool, self._endpoints, **self._options)
 
-    async def leave(self, member: Member) -> None:
+    async def _detach(self, member: Member) -> None:
         """Detaches a member that has closed its streams. The last one closes the connections."""
         self._members.pop(member, None)
         if not self._members and not self._is_kept:
@@ -133,10 +131,10 @@ class SharedConnection(SharedConnectionAliases):
             self._loop.release()
             await pool.close()
 
-    def note_heartbeat_interval(self, interval_s: float) -> None:
+    def _note_heartbeat_interval(self, interval_s: float) -> None:
         """Fits the batch window to the heartbeat interval of a new session."""
-        self.batch_window_s = min(
-            self.batch_window_s or interval_s, interval_s / WINDOWS_PER_INTERVAL
+        self._batch_window_s = min(
+            self._batch_window_s or interval_s, interval_s / WINDOWS_PER_INTERVAL
         )
         if self._align_timer is None and self._pool is not None:
             self._schedule_alignment()
@@ -144,18 +142,18 @@ class SharedConnection(SharedConnectionAliases):
     def _schedule_alignment(self) -> None:
         loop = asyncio.get_running_loop()
         self._align_timer = loop.call_later(
-            ALIGN_EVERY_WINDOWS * self.batch_window_s, self._align_heartbeats
+            ALIGN_EVERY_WINDOWS * self._batch_window_s, self._align_heartbeats
         )
 
     def _align_heartbeats(self) -> None:
-        batches, self.batches_sent = self.batches_sent, 0
+        batches, self._batches_sent = self._batches_sent, 0
         intervals = ALIGN_EVERY_WINDOWS // WINDOWS_PER_INTERVAL
         if batches > BATCHES_PER_INTERVAL_MAX * len(self._streams) * intervals:
             for member in self._members:
                 member.send_heartbeat()
         self._schedule_alignment()
 
-    def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
+    def _stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
         assert self._pool is not None
         if not self._multiplex:
             return GrpcStream(self._pool, endpoint, on_message, on_end)
@@ -172,8 +170,7 @@ class SharedConnection(SharedConnectionAliases):
         if self._streams.get(shared.endpoint) is shared:
             del self._streams[shared.endpoint]
 
-    @accept_old_keywords
-    def stream_ended(self, shared: "_MultiplexedStream", error: CoordError | None) -> None:
+    def _stream_ended(self, shared: "_MultiplexedStream", error: CoordError | None) -> None:
         self._forget(shared)
         if isinstance(error, Rejected) and not isinstance(error, TooMuch | Unauthenticated):
             # The node rejected one member's message. Give each member its own stream, so that this
@@ -213,11 +210,11 @@ class _MemberPool(StreamFactory):
         return self._shared.is_connected(endpoint)
 
     def stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
-        return self._connection.stream(endpoint, on_message, on_end)
+        return self._connection._stream(endpoint, on_message, on_end)
 
     async def close(self) -> None:
         await super().close()
-        await self._connection.leave(self._member)
+        await self._connection._detach(self._member)
 
 
 class _MultiplexedStream:
@@ -257,11 +254,11 @@ class _MultiplexedStream:
                 # With older nodes, a lock is acquired only when this one is acknowledged.
                 acquiring = self._connection._is_kept and heartbeat.sequence == 1
                 urgent = urgent or changed or acquiring or bool(heartbeat.taken)
-            if urgent or not self._connection.batch_window_s or len(self.member_streams) == 1:
+            if urgent or not self._connection._batch_window_s or len(self.member_streams) == 1:
                 self._flush_unless_backlogged()
             elif self._timer is None:
                 self._schedule_flush(self._window_s)
-                self._window_s = self._connection.batch_window_s
+                self._window_s = self._connection._batch_window_s
             return
         if kind == "open":
             open_request = request.open
@@ -281,7 +278,7 @@ class _MultiplexedStream:
 
     def _flush_unless_backlogged(self) -> None:
         if self.stream.backlogged:
-            self._schedule_flush(max(self._connection.batch_window_s, BACKLOG_POLL_S))
+            self._schedule_flush(max(self._connection._batch_window_s, BACKLOG_POLL_S))
         else:
             self._flush()
 
@@ -290,13 +287,13 @@ class _MultiplexedStream:
             self._timer.cancel()
             self._timer = None
         if self._heartbeats:
-            self._connection.batches_sent += 1
+            self._connection._batches_sent += 1
             beats = member_pb2.Beats(beats=self._heartbeats.values(), accept_waiting=True)
             self._heartbeats = {}
             self.stream.put(member_pb2.SessionRequest(beats=beats))
 
     def responsive_s(self) -> float:
-        until_s = self.last_ack_s + RESPONSIVE_WINDOWS * self._connection.batch_window_s
+        until_s = self.last_ack_s + RESPONSIVE_WINDOWS * self._connection._batch_window_s
         return max(0.0, until_s - asyncio.get_running_loop().time())
 
     def discard_connection(self) -> None:
@@ -313,14 +310,14 @@ class _MultiplexedStream:
                 del table[key]
         if self.unused:
             self.stream.close()
-            self._connection.stream_ended(self, None)
+            self._connection._stream_ended(self, None)
 
     @property
     def unused(self) -> bool:
         return not self.member_streams and not self._connection._keeps(self)
 
     def _handle_end(self, stream: SessionStream, error: CoordError | None) -> None:
-        self._connection.stream_ended(self, error)
+        self._connection._stream_ended(self, error)
         if self._timer is not None:
             self._timer.cancel()
         member_streams, self.member_streams = self.member_streams, {}
@@ -362,7 +359,7 @@ class _MultiplexedStream:
                 target = self._by_member.get((opened.group, opened.member))
                 if target is not None:
                     self._by_session[opened.session_id] = target
-                self._connection.note_heartbeat_interval(opened.heartbeat.ToMilliseconds() / 1000)
+                self._connection._note_heartbeat_interval(opened.heartbeat.ToMilliseconds() / 1000)
             case None:
                 return
             case _:
@@ -409,6 +406,3 @@ class _MemberStream:
     async def wait_closed(self) -> None:
         if self._shared.unused:
             await self._shared.stream.wait_closed()
-
-
-add_aliases(globals())

@@ -29,7 +29,6 @@ from coord.client.lease.tracker import LeaseTracker
 from coord.client.records import Change, ConnectionStatus, Grant, Health, MemberStatus, Primary
 from coord.client.runtime.loop_thread import LoopCalls
 from coord.client.transport.channel import Tls, Token
-from coord.compat import SyncMemberAliases
 from coord.core.replication import Replication
 from coord.errors import CoordError, Unavailable
 from coord.interfaces import Clock, RandomSource
@@ -61,7 +60,7 @@ class MemberOptions(TypedDict, total=False):
     discover: bool
     clock: Clock | None
     rng: RandomSource | None
-    tracker: LeaseTracker | None
+    _tracker: LeaseTracker | None
     end_stuck_callbacks: bool
     track_work: bool
     failsafe_address: str
@@ -82,7 +81,7 @@ class ClientOptions(TypedDict, total=False):
     cluster: str
 
 
-class Member(SyncMemberAliases):
+class Member:
     """`coord.Member` for programs without asyncio.
 
     >>> with coord.sync.Member("payments", "gateway-1") as member:

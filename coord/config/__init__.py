@@ -12,9 +12,6 @@ errors are reported at once, each with its line and a fix. No value is adjusted 
 Read the sample `cluster.toml` in the repository root first; it explains every key.
 """
 
-from typing import TYPE_CHECKING
-
-from coord.compat import add_aliases
 from coord.config.load import format_finding, load, parse
 from coord.config.schema import (
     Cluster,
@@ -29,14 +26,8 @@ from coord.config.timing import TimingReport, analyze_timing, check
 from coord.system.imports import import_on_use
 
 import_on_use(globals(), "certs")
-add_aliases(globals())
-if TYPE_CHECKING:  # Type checkers cannot read `compat.NAMES`.
-    Certificate = TimingReport
-    certify = analyze_timing
-    sentence = format_finding
 
 __all__ = [
-    "Certificate",
     "Cluster",
     "Config",
     "NodeConfig",
@@ -45,11 +36,9 @@ __all__ = [
     "Timing",
     "TimingReport",
     "analyze_timing",
-    "certify",
     "check",
     "config_digest",
     "format_finding",
     "load",
     "parse",
-    "sentence",
 ]

@@ -25,7 +25,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from coord.compat import add_aliases
 from coord.config.access import CLIENT_URI
 from coord.config.cert_checks import current_time, host_names
 from coord.config.cert_checks import find_problems as find_problems
@@ -396,6 +395,3 @@ def _usage(*, signs: bool, certifies: bool) -> x509.KeyUsage:
         encipher_only=False,
         decipher_only=False,
     )
-
-
-add_aliases(globals())

@@ -7,7 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
-from coord.compat import add_aliases
 from coord.config.durations import format_duration
 from coord.config.load_access import read_access_rules, read_client
 from coord.config.locations import locate
@@ -329,6 +328,3 @@ def _check_names(entries: list[tuple[Table, str]]) -> None:
         if name and name in seen:
             table.error("name", f"duplicate name '{name}'")
         seen.add(name)
-
-
-add_aliases(globals())

@@ -7,7 +7,6 @@ from hashlib import sha256
 from itertools import combinations
 from pathlib import Path
 
-from coord.compat import accept_old_keywords, add_aliases
 from coord.config.access import Access
 from coord.core.ids import GroupName, NodeName
 from coord.core.settings import Settings
@@ -235,7 +234,6 @@ class Config:
         )
 
 
-@accept_old_keywords
 def config_digest(config: Config, initial_nodes: Iterable[str] = ()) -> bytes:
     """Returns a SHA-256 digest by which nodes notice that their files disagree on the cluster id,
     the names of the voting nodes or `max_clock_drift`. Nodes below feature level 4 (see
@@ -260,6 +258,3 @@ def path_for_node(path: Path | None, node: str) -> Path:
 def nodes_digest(initial_nodes: Iterable[str]) -> bytes:
     """A digest of the voter set, which is unsafe to differ between nodes."""
     return sha256("\n".join(sorted(initial_nodes)).encode()).digest()
-
-
-add_aliases(globals())

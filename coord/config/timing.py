@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from coord.compat import TimingReportAliases, accept_old_keywords, add_aliases
 from coord.config.schema import Config, Latencies, Timing
 from coord.core.ids import GroupName
 from coord.core.lease_budget import LeaseBudget
@@ -74,7 +73,7 @@ class FailoverDelay:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TimingReport(TimingReportAliases):
+class TimingReport:
     """The result of `analyze_timing`."""
 
     lines: tuple[Constraint, ...]
@@ -112,7 +111,6 @@ def describe_violation(constraint: Constraint) -> str:
     return f"{requirement}, so that {constraint.sentence}"
 
 
-@accept_old_keywords
 def analyze_timing(
     config: Config,
     groups: Sequence[tuple[GroupName, GroupSpec]],
@@ -328,6 +326,3 @@ def _less_than(
         ok=left_ms < right_ms,
         sentence=purpose,
     )
-
-
-add_aliases(globals())

@@ -13,12 +13,11 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from typing import Final
 
-from coord.compat import accept_old_keywords, add_aliases
 from coord.errors import InvalidArgument, StaleTerm, Unavailable
 from coord.fencing.term_file import MUTEX, open_terms
 from coord.system import monotonic_s, sleep
 
-__all__ = ["TIMEOUT_MS", "Fence", "Fences", "headers", "parse_headers", "stale_term_error"]
+__all__ = ["Fence", "Fences", "headers"]
 
 TERM_HEADER: Final = "x-coord-term"
 SLOT_HEADER: Final = "x-coord-slot"
@@ -107,7 +106,6 @@ class Fences:
     restarts. Without it, the workers of one server share them until that server restarts.
     """
 
-    @accept_old_keywords
     def __init__(
         self,
         group: str,
@@ -195,6 +193,3 @@ def parse_headers(request_headers: Mapping[str, str]) -> tuple[int, int]:
     if not (slot.isdecimal() and slot.isascii() and len(slot) <= TERM_DIGITS):
         raise InvalidArgument(f"{SLOT_HEADER} must be a number")
     return int(slot), int(term)
-
-
-add_aliases(globals())

@@ -16,7 +16,6 @@ from coord.errors import (
     NotLeader,
     OutcomeUnknown,
     Unavailable,
-    correct_legacy_error,
     error_from_name,
 )
 from coord.store.v1 import peer_pb2
@@ -98,7 +97,7 @@ class Forwarder:
         if answer.error:
             error = error_from_name(answer.error, answer.message)
             error.facts.update(answer.facts)
-            waiter.set_exception(correct_legacy_error(error))
+            waiter.set_exception(error)
         else:
             waiter.set_result(answer)
 

@@ -45,7 +45,7 @@ class Controls:
     def __init__(self, member: aio.Member) -> None:
         self._member = member
         self._coordinator = coordinator = InMemoryCoordinator()
-        member.pool_factory = lambda: _RealTimePool(coordinator, member._clock, member._rng)
+        member._pool_factory = lambda: _RealTimePool(coordinator, member._clock, member._rng)
         member._witness = ""
 
     async def promote(self, slot: int, term: int | None, wait: bool) -> Grant:

@@ -15,7 +15,6 @@ from aiohttp import web
 from coord.core.warnings import UNKNOWN_CODE
 from coord.errors import NotFound
 from coord.manual import manual_folder
-from coord.manual.moved import MOVED
 from coord.manual.remedies import PAGE, anchor_of, read_remedies
 
 T = TypeVar("T")
@@ -51,8 +50,6 @@ class Manual:
 
     async def _page(self, request: web.Request) -> web.Response:
         page = request.match_info["page"]
-        if page in MOVED:
-            raise web.HTTPFound("../" * page.count("/") + MOVED[page])
         if page not in await self._in_thread(_list_pages):
             raise NotFound("the manual has no such page; it begins at /manual/index.md")
         text = await self._in_thread(lambda: render_page(page))

@@ -41,7 +41,7 @@ coord.sync.Membr  # wrong
 coord.testing.Membr  # wrong
 coord.errors.Unavailble  # wrong
 coord.fencing.sqlit  # wrong
-coord.errors.Unavailable, coord.fencing.sqlite.SQLiteGuard, coord.Company, coord.Tenure
+coord.errors.Unavailable, coord.fencing.sqlite.SQLiteGuard
 
 options = coord.from_environment()
 member = coord.Member("g", "a", **options)
@@ -52,7 +52,7 @@ coord.sync.Client(**options).primry  # wrong
 member.is_primry  # wrong
 blocking.is_primry  # wrong
 shared.membr  # wrong
-member.entrust, blocking.entrust, shared.gather
+member.register_child, blocking.register_child, shared.member
 
 coord.Member("g", "a", prioity=1)  # wrong
 coord.sync.Member("g", "a", prioity=1)  # wrong

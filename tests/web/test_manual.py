@@ -1,11 +1,9 @@
 """The manual on a node's HTTP port."""
 
 import re
-from urllib.parse import urljoin
 
 import pytest
 
-from coord.manual.moved import MOVED
 from coord.web.manual import render_page
 
 
@@ -34,13 +32,3 @@ def test_links_out_of_the_manual_are_dropped():
     links = re.findall(r'<a href="(.*?)"', render_page("how-to/monitoring.md"))
     assert "remedies.md" in links
     assert not any("deploy/" in link for link in links)
-
-
-async def test_the_path_of_a_moved_page_leads_to_its_new_place(serving):
-    async with serving() as port:
-        for old, new in MOVED.items():
-            async with port.client.get(f"/manual/{old}") as reply:
-                assert reply.status == 200, old
-                [redirect] = reply.history
-                location = redirect.headers["Location"]
-            assert urljoin(f"/behind/a/proxy/{old}", location) == f"/behind/a/proxy/{new}"

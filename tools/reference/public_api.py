@@ -2,7 +2,7 @@
 by accident.
 
 A name is public if it is in `__all__` of one of `MODULES`. To change the API, change that, and run
-`scripts/gen_reference --accept-api`. Public names are permanent: see coord/compat.py for renames.
+`scripts/gen_reference --accept-api`.
 """
 
 import difflib
@@ -14,7 +14,6 @@ from pathlib import Path
 
 import griffe
 
-from coord import compat
 from tools.reference import ROOT, Outdated
 
 MODULES = (
@@ -38,33 +37,6 @@ MODULES = (
 )
 """In the order of the reference page. `coord.api.v1` is public too; proto/ defines it."""
 
-COMPATIBILITY_ONLY = {
-    "coord.Member": ("pool_factory", "tracker="),
-    "coord.sync.Member": ("tracker=",),
-    "coord.SharedConnection": (
-        "batch_window_s",
-        "batches_sent",
-        "leave",
-        "note_heartbeat_interval",
-        "stream",
-        "stream_ended",
-    ),
-    "coord.fencing.terms": ("TIMEOUT_MS", "parse_headers", "stale_term_error"),
-    "coord.errors": (
-        "BY_NAME",
-        "BY_REASON",
-        "after_change",
-        "cause_text",
-        "correct_legacy_error",
-        "error_from_name",
-        "reason_of",
-        "rejected_at",
-        "settles_request",
-    ),
-}
-"""Parts of coord's own machinery that a release made public. They keep working, and the reference
-only names them."""
-
 RECORD = Path(__file__).with_suffix(".txt")
 SPECIAL_METHODS = ("__init__", "__call__", "__enter__", "__exit__", "__aenter__", "__aexit__")
 
@@ -79,18 +51,17 @@ def _package() -> griffe.Module:
 
 
 def find_module(name: str) -> griffe.Module:
-    path = compat.MODULES.get(name, name).partition(".")[2]
+    path = name.partition(".")[2]
     module: griffe.Module = _package()[path] if path else _package()
     return module
 
 
 def exports(module_name: str) -> dict[str, Definition]:
-    """The module's public names with their definitions, without submodules and old names."""
+    """The module's public names with their definitions, without submodules."""
     names = getattr(import_module(module_name), "__all__", None)
     if names is None:
         raise Outdated(f"{module_name} is public, so it needs __all__")
-    old_names = compat.NAMES.get(module_name, {})
-    found = {name: _find(module_name, name) for name in names if name not in old_names}
+    found = {name: _find(module_name, name) for name in names}
     return {name: one for name, one in found.items() if isinstance(one, Definition)}
 
 
@@ -113,11 +84,11 @@ def _find(module_name: str, name: str) -> griffe.Object:
 
 
 def parameters(function: griffe.Function) -> list[str]:
-    """The parameters as in the source, without `self` and `cls`."""
+    """The parameters as in the source, without `self`, `cls` and private ones."""
     kinds, parts = griffe.ParameterKind, []
     previous = None
     for one in function.parameters:
-        if one.name in ("self", "cls"):
+        if one.name in ("self", "cls") or one.name.startswith("_"):
             continue
         if previous is kinds.positional_only and one.kind is not previous:
             parts.append("/")
@@ -142,11 +113,6 @@ def describe() -> Iterator[str]:
             path = f"{module}.{name}"
             first = seen.setdefault(definition.path, path)
             yield from _describe(path, definition) if first == path else [f"{path} = {first}"]
-    for module, names in compat.NAMES.items():
-        yield from (f"{module}.{old} = {module}.{new}" for old, new in names.items())
-    for function, keywords in compat.KEYWORDS.items():
-        yield from (f"{function}({old}=) = {new}=" for old, new in keywords.items())
-    yield from (f"{old} = {new}" for old, new in compat.MODULES.items())
 
 
 def _describe(path: str, definition: Definition) -> Iterator[str]:
@@ -191,6 +157,6 @@ def check_record() -> None:
         raise Outdated(
             f"the public Python API differs from tools/reference/{RECORD.name}:\n"
             + "".join(f"  {line}\n" for line in lines)
-            + "A public name is permanent. If the change is deliberate and keeps released programs "
-            "working, run scripts/gen_reference --accept-api and commit the result."
+            + "If the change is deliberate, run scripts/gen_reference --accept-api and commit the "
+            "result. One that breaks a program of the last release needs a step in the changelog."
         )

@@ -3,14 +3,12 @@
 import ast
 import re
 import textwrap
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
 
 import griffe
 
-from tools.reference import Outdated
 from tools.reference.pages import code_list, table
 from tools.reference.public_api import (
-    COMPATIBILITY_ONLY,
     MODULES,
     Definition,
     annotation,
@@ -36,11 +34,8 @@ def render() -> Iterator[str]:
         if module.startswith(EXPLAINED_BY_DOCSTRING):
             yield from _docstring(find_module(module))
         definitions, constants = exports(module), {}
-        yield from _compatibility_note(module, definitions.keys())
         for name, definition in definitions.items():
             path = f"{module}.{name}"
-            if name in COMPATIBILITY_ONLY.get(module, ()):
-                continue
             if (first := seen.setdefault(definition.path, path)) != path:
                 yield f"`{path}` is [`{first}`](#{first.replace('.', '').lower()}).\n"
             elif isinstance(definition, griffe.Attribute):
@@ -87,12 +82,7 @@ def _render_definition(path: str, definition: griffe.Class | griffe.Function) ->
         yield _code(f"class {definition.name}", [str(base) for base in definition.bases], "")
     yield from _docstring(definition)
     yield from _docstring(constructor)
-    keywords = [f"{one.name}=" for one in definition.parameters]
-    if any(one.kind is griffe.ParameterKind.var_keyword for one in definition.parameters):
-        keywords += [name for name in COMPATIBILITY_ONLY.get(path, ()) if name.endswith("=")]
-    yield from _compatibility_note(path, {*found, *keywords})
-    hidden = COMPATIBILITY_ONLY.get(path, ())
-    shown = {name: one for name, one in found.items() if name not in hidden and name[0] != "_"}
+    shown = {name: one for name, one in found.items() if name[0] != "_"}
     attributes = {name: one for name, one in shown.items() if isinstance(one, griffe.Attribute)}
     if "dataclass" in definition.labels:  # The signature has the fields.
         fields = {one.name for one in definition.parameters}
@@ -106,14 +96,6 @@ def _render_definition(path: str, definition: griffe.Class | griffe.Function) ->
             yield f"#### `{short}.{name}`\n"
             yield _signature(method)
             yield from _docstring(method)
-
-
-def _compatibility_note(path: str, existing: Collection[str]) -> Iterator[str]:
-    names = COMPATIBILITY_ONLY.get(path, ())
-    if missing := [name for name in names if name not in existing]:
-        raise Outdated(f"{path} must keep {', '.join(missing)} for compatibility")
-    if names:
-        yield f"Kept for compatibility only, and not for new programs: {code_list(names)}.\n"
 
 
 def _attributes(title: str, attributes: dict[str, griffe.Attribute]) -> Iterator[str]:
@@ -131,7 +113,7 @@ def _attributes(title: str, attributes: dict[str, griffe.Attribute]) -> Iterator
 def _signature(function: griffe.Function) -> str:
     start = f"{'async ' if 'async' in function.labels else ''}def {function.name}"
     names = (decorator.callable_path.rpartition(".")[2] for decorator in function.decorators)
-    decorators = "".join(f"@{name}\n" for name in names if name != "accept_old_keywords")
+    decorators = "".join(f"@{name}\n" for name in names)
     return _code(decorators + start, parameters(function), f" -> {function.returns}")
 
 

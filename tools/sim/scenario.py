@@ -19,7 +19,6 @@ from coord.core.state import GroupSpec, Settings, State
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.segments import PREFIX
 from coord.store.v1.peer_pb2 import Envelope
-from tools.sim.aliases import COMMAND_ALIASES
 from tools.sim.cluster.identity import DAMAGED
 from tools.sim.cluster.member import SimMember
 from tools.sim.cluster.node import SYNC_MS, SimNode
@@ -49,9 +48,6 @@ class Scenario:
     def do(self, command: str) -> list[str]:
         """Executes one command and returns its output. Raises ValueError if it is invalid."""
         self.lines = []
-        for pattern, template in COMMAND_ALIASES.items():
-            if matched := re.fullmatch(pattern, command):
-                command = matched.expand(template)
         for pattern, method in COMMANDS:
             if matched := re.fullmatch(pattern, command):
                 method(self, *matched.groups())

@@ -260,7 +260,7 @@ class GroupSession:
             witness=str(settings.socket),
             state_file=settings.state / SESSION_FILE,
             open_timeout_ms=JOIN_TIMEOUT_MS,
-            tracker=tracker,
+            _tracker=tracker,
         )
 
     def _on_promote(self, granted: records.Grant) -> None:

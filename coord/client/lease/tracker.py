@@ -71,7 +71,6 @@ from coord.client.lease.releases import PendingReleases
 from coord.client.lease.schedule import HeartbeatSchedule, WorkFacts
 from coord.client.lease.serving import ServingState, SlotTerms
 from coord.client.lease.stopping import Stopping, StoppingWork
-from coord.compat import LeaseTrackerAliases
 from coord.core.leases import holder_deadline_ms
 from coord.core.restarts import RestartNotice
 from coord.interfaces import MemberMs, NodeMs
@@ -97,7 +96,7 @@ class _SentHeartbeat:
     """The log index of the newest roles that the member had seen when it sent the heartbeat."""
 
 
-class LeaseTracker(LeaseTrackerAliases):
+class LeaseTracker:
     """Implements rules 1-7 for one member. Each event method returns the actions to execute."""
 
     def __init__(self, unconfirmed_max: float = inf) -> None:

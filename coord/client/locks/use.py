@@ -297,7 +297,7 @@ class LockUse:
             capacity=1,
             open_timeout_ms=self.request.open_timeout_ms,
             end_stuck_callbacks=self.request.end_stuck_callbacks,
-            tracker=tracker,
+            _tracker=tracker,
         )
         member._witness = ""  # It would remember every use for as long as the process lives.
         return member

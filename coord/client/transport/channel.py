@@ -24,12 +24,9 @@ from coord.errors import (
     TooMuch,
     Unauthenticated,
     Unavailable,
-    correct_legacy_error,
 )
 from coord.net.addresses import split_host_port
 from coord.net.grpc_events import prompt_events
-
-__all__ = ["endpoints_or_default"]
 
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 PLAIN_SCHEMES = ("http", "grpc", "tcp", "coord")
@@ -243,8 +240,7 @@ def error_of(rpc_error: grpc.aio.AioRpcError, *, changing: bool = False) -> Coor
                 if detail.Unpack(info) and info.domain == "coord":
                     if BY_REASON.get(info.reason) is TooMuch and "size" in info.metadata:
                         return InvalidArgument(details, **info.metadata)  # No retry can succeed.
-                    error = BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
-                    return correct_legacy_error(error) if changing else error
+                    return BY_REASON.get(info.reason, CoordError)(details, **info.metadata)
     if details.startswith(_TOO_LARGE):
         return InvalidArgument(f"the request is too large ({details})")
     never_sent = was_never_sent(details)

@@ -7,12 +7,11 @@ from pathlib import Path
 import pytest
 
 from coord.client.lease.handoff import HandoffTracker
-from coord.compat import LeaseTrackerAliases
 
 ROOT = Path(__file__).parents[3]
 EXEMPT = ("coord/client/lease/tracker.py", "coord/client/lease/handoff.py", "tools/sim/mutants/")
 """The class, its subclass, and the code that breaks them on purpose."""
-FIELDS = {*vars(HandoffTracker(print)), *vars(LeaseTrackerAliases)}
+FIELDS = set(vars(HandoffTracker(print)))
 CONTAINER_CHANGES = {*dir(list), *dir(dict), *dir(set)} - {
     *dir(tuple),
     *dir(frozenset),

@@ -102,7 +102,7 @@ async def test_the_refusal_of_a_duplicate_id_brings_the_lease_to_the_sdk(serving
         # With this tracker, as under an agent, the first refusal is raised.
         endpoint, tracker = f"127.0.0.1:{env.server.port}", HandoffTracker(lambda state: None)
         with pytest.raises(AlreadyExists) as refused:
-            await Member("payments", "gateway-1", endpoints=endpoint, tracker=tracker).start()
+            await Member("payments", "gateway-1", endpoints=endpoint, _tracker=tracker).start()
         assert refused.value.facts["lease_ms"] == "1200"
 
 

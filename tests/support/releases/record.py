@@ -10,7 +10,6 @@ It writes into tests/releases/recorded/COMMIT:
     state.binpb      the state that this release reads from it
     programs.tar.xz  the example programs, and the Python recipes of the manual
     public-names.txt the public Python names
-    manual-pages.txt the pages of the manual that it serves or names
     LANGUAGE-programs.tar.xz
                      the example, README and guide of each SDK that sdk_programs.py lists
 
@@ -29,7 +28,6 @@ from pathlib import Path
 
 import coord
 from coord.daemon.local import LocalCluster
-from tests.support.releases import manual_pages
 from tests.support.releases.programs import ARCHIVE, pack_programs
 from tests.support.releases.recordings import RECORDED
 from tests.support.releases.replay import replay_state
@@ -148,7 +146,6 @@ def main() -> None:
         record_sdk_programs(target.name, language)
     names = (f"{module}:{name}\n" for module in MODULES for name in import_module(module).__all__)
     (target / "public-names.txt").write_text("".join(sorted(names)))
-    (target / manual_pages.FILE).write_text("\n".join(manual_pages.list_public_pages(ROOT)) + "\n")
 
 
 if __name__ == "__main__":

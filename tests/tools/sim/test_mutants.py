@@ -6,7 +6,6 @@ import pytest
 
 from coord.node.replica import Replica
 from tests.support.mutant_seeds import seeds_for
-from tools.sim.aliases import MUTANT_ALIASES
 from tools.sim.mutants import host
 from tools.sim.mutants.catalog import MUTANTS, apply_mutant, mutants_in, run_mutant, select_mutants
 from tools.sim.patches import PatchError
@@ -76,7 +75,3 @@ def test_every_mutant_patches_names_that_exist() -> None:
 def test_a_mutant_with_an_outdated_name_is_an_error(change) -> None:
     with pytest.raises(PatchError, match="renamed"):
         run_mutant(replace(MUTANTS[0], change=change), ["1"])
-
-
-def test_former_names_select_the_renamed_mutants() -> None:
-    assert [m.name for m in select_mutants(MUTANT_ALIASES)] == list(MUTANT_ALIASES.values())

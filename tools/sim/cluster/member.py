@@ -317,7 +317,7 @@ class SimMember:
             rng=self.rng,
             **options,
         )
-        client.pool_factory = lambda: SimNodes(self, self._nodes, directory)
+        client._pool_factory = lambda: SimNodes(self, self._nodes, directory)
         description = f"{self.host} life {self._generation}"
         client._describe_process = lambda: description  # type: ignore[method-assign]
         return client
@@ -344,7 +344,7 @@ class SimMember:
                     on_promote=self._promoted,
                     on_demote=self._demoted,
                     state_file="simulated" if self.keeps_token else None,
-                    tracker=LockTracker() if self.takes_locks else LeaseTracker(),
+                    _tracker=LockTracker() if self.takes_locks else LeaseTracker(),
                 )
                 if self.takes_locks:
                     await self._use_lock(member)
@@ -375,7 +375,7 @@ class SimMember:
 
     def _further_member(self) -> Member:
         name = f"{self.name}-{self.rng.token(4).hex()}"
-        member = self._client(self.group, name, capacity=1, tracker=LockTracker())
+        member = self._client(self.group, name, capacity=1, _tracker=LockTracker())
         member._witness = ""
         return member
 

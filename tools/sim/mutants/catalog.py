@@ -14,7 +14,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from types import ModuleType
 
-from tools.sim.aliases import MUTANT_ALIASES
 from tools.sim.mutants import (
     clocks,
     clusters,
@@ -121,4 +120,4 @@ def run_mutant(
 def select_mutants(names: Collection[str]) -> list[Mutant]:
     """The named mutants, or all if `names` is empty. Raises KeyError for an unknown name."""
     by_name = {mutant.name: mutant for mutant in MUTANTS}
-    return [by_name[MUTANT_ALIASES.get(name, name)] for name in names] or list(MUTANTS)
+    return [by_name[name] for name in names] or list(MUTANTS)
