@@ -6,8 +6,8 @@ import json
 import logging
 from pathlib import Path
 
-from coord.agent.file_calls import in_file_thread
 from coord.client.transport.directory import NodeDirectory
+from coord.system.file_calls import in_file_thread
 from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.agent")

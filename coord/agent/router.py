@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 
 from coord.agent.config.load import AgentConfig
-from coord.agent.file_calls import in_file_thread
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import name_for
 from coord.agent.process.exit_status import ExitStatus
@@ -23,6 +22,7 @@ from coord.net.addresses import join_address
 from coord.router.launch import Launch
 from coord.router.settings import RouterSettings
 from coord.system import SystemClock, hangs
+from coord.system.file_calls import in_file_thread
 
 log = logging.getLogger("coord.agent")
 

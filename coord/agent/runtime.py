@@ -20,7 +20,6 @@ from coord.agent.config.missing_files import missing_file_error
 from coord.agent.control_socket import ControlSocket
 from coord.agent.databases.storage.disk_probe import wait_for_disks
 from coord.agent.driver_registry import driver_class, open_driver
-from coord.agent.file_calls import in_file_thread
 from coord.agent.member.managed import ManagedMember
 from coord.agent.parent_client import ParentClient
 from coord.agent.process import procfs
@@ -39,6 +38,7 @@ from coord.client.shared_connection import SharedConnection
 from coord.errors import ConfigError, CoordError
 from coord.system import SystemRandomSource, process_start_time, sleep
 from coord.system.fatal_errors import escalate
+from coord.system.file_calls import in_file_thread
 from coord.system.host_clock import member_clock
 from coord.system.logqueue import stderr
 from coord.system.shortage import shortage_in

@@ -17,13 +17,13 @@ from typing import Any, Final
 from coord.agent import earlier_session
 from coord.agent.config.load import AgentConfig
 from coord.agent.config.member import MemberConfig
-from coord.agent.file_calls import in_file_thread
 from coord.agent.parent_client import ParentClient
 from coord.agent.process.cgroup import name_for
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.settings import StopMode
 from coord.client.transport.pool import ChannelPool
 from coord.system import SystemClock, SystemRandomSource
+from coord.system.file_calls import in_file_thread
 from coord.system.files import write_atomically
 
 log = logging.getLogger("coord.agent")

@@ -15,7 +15,7 @@ from typing import Final, Self
 
 from coord.core.warnings import RouterCode, StatusWarning
 from coord.errors import ConfigError
-from coord.router.file_thread import in_file_thread
+from coord.system.file_calls import in_serial_thread
 
 SYSTEM_PATH: Final = ("/usr/local/sbin", "/usr/sbin")
 """Where distributions put the proxies. An ordinary user's PATH lacks these."""
@@ -72,9 +72,9 @@ class Child:
         dropped while the router is too slow to read it. A program that changes its user is no
         longer killed with the router, so root passes `account` instead. Raises OSError."""
         router, prctl = os.getpid(), ctypes.CDLL(None).prctl
-        inode, groups = await in_file_thread(_inode, command[0]), []
+        inode, groups = await in_serial_thread(_inode, command[0]), []
         if account:
-            groups = await in_file_thread(os.getgrouplist, account.pw_name, account.pw_gid)
+            groups = await in_serial_thread(os.getgrouplist, account.pw_name, account.pw_gid)
 
         def prepare() -> None:
             _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -111,7 +111,7 @@ class Child:
         return self._process.returncode is None
 
     async def check_program(self) -> None:
-        self._installed = await in_file_thread(_inode, self._program)
+        self._installed = await in_serial_thread(_inode, self._program)
 
     def warnings(self) -> list[StatusWarning]:
         if self._installed == self._started_from:

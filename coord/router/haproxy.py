@@ -19,7 +19,6 @@ from coord.net.backoff import limit_backoff
 from coord.router import cancel
 from coord.router.certificates import read_certificates
 from coord.router.child import Child, find_program
-from coord.router.file_thread import in_file_thread
 from coord.router.haproxy_admin import Admin, Request, Statistics
 from coord.router.haproxy_config import (
     ADDRESS_HASHES,
@@ -48,6 +47,7 @@ from coord.router.proxy import Server
 from coord.router.reset import reset_connections
 from coord.router.settings import RouterSettings
 from coord.system import monotonic_s
+from coord.system.file_calls import in_serial_thread
 from coord.system.files import write_atomically
 from coord.system.timeouts import scaled
 
@@ -106,28 +106,28 @@ class HAProxy:
 
     async def start(self) -> None:
         settings, state = self._settings, self._settings.state
-        descriptor = await in_file_thread(os.open, state, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = await in_serial_thread(os.open, state, os.O_RDONLY | os.O_DIRECTORY)
         self._files.callback(os.close, descriptor)
         # The directory's own path may exceed the length limit of a socket's address.
         directory = f"/proc/self/fd/{descriptor}"
         refusing = self._files.enter_context(socket.socket())
         refusing.bind(("127.0.0.1", 0))
         config = render_config(settings, self._listeners, join_address(*refusing.getsockname()))
-        await in_file_thread(self._write_files, config)
+        await in_serial_thread(self._write_files, config)
         self._loaded_certificates = self._certificates
         full = self._files.enter_context(socket.socket(socket.AF_UNIX))
-        await in_file_thread(full.bind, f"{directory}/{FULL_SOCKET}")
+        await in_serial_thread(full.bind, f"{directory}/{FULL_SOCKET}")
         full.listen()
         full.setblocking(False)
         if settings.protocol == "postgres" and settings.spreads:
             copy = partial(cancel.copy_request, self._connected)
             bound = self._files.enter_context(socket.socket(socket.AF_UNIX))
-            await in_file_thread(bound.bind, f"{directory}/{CANCEL_SOCKET}")
+            await in_serial_thread(bound.bind, f"{directory}/{CANCEL_SOCKET}")
             cancels = await asyncio.start_unix_server(copy, sock=bound)
             self._files.callback(cancels.close)
         self._admin = Admin(f"{directory}/{ADMIN_SOCKET}")
         self._names, self._enabled, self._failures = {}, {FIRST}, {}
-        command = (await in_file_thread(find_program, "haproxy"), "-db", "-f", CONFIG_FILE)
+        command = (await in_serial_thread(find_program, "haproxy"), "-db", "-f", CONFIG_FILE)
         self._child = await Child.start(command, state, files=self._listeners)
         if settings.sessions:
             watching = asyncio.create_task(watch_callers(self._child, settings.port))
@@ -223,7 +223,7 @@ class HAProxy:
 
     async def prepare(self, settings: RouterSettings) -> None:
         await self.check_program()
-        await in_file_thread(self._copy_certificates, settings)
+        await in_serial_thread(self._copy_certificates, settings)
         old, self._prepared = self._settings, settings
         self._outdated = (
             self._certificates != self._loaded_certificates
@@ -233,7 +233,7 @@ class HAProxy:
         if self._outdated:
             # New callers wait during a replacement, so it begins only when the disk takes writes.
             with suppress(OSError):
-                await in_file_thread(write_atomically, settings.state / NAMES_FILE, b"")
+                await in_serial_thread(write_atomically, settings.state / NAMES_FILE, b"")
 
     async def reload(self) -> None:
         self._settings = self._prepared

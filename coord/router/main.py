@@ -14,11 +14,11 @@ from typing import Final
 
 from coord.client.transport.directory import NodeDirectory
 from coord.errors import CoordError
-from coord.router.file_thread import in_file_thread
 from coord.router.launch import Launch
 from coord.router.nodes import Nodes
 from coord.router.router import first_of
 from coord.router.run import Reloads, protect_router, run_router
+from coord.system.file_calls import in_serial_thread
 from coord.system.logqueue import stderr
 
 log = logging.getLogger("coord.router")
@@ -36,7 +36,7 @@ async def _run(state: Path) -> None:
         while await reload_due.wait():
             reload_due.clear()
             try:
-                old, launch = launch, await in_file_thread(Launch.read, state)
+                old, launch = launch, await in_serial_thread(Launch.read, state)
                 before, now = old.settings, launch.settings
                 if any(getattr(before, key) != getattr(now, key) for key in FIXED):
                     stop.set()

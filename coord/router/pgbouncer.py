@@ -28,7 +28,6 @@ from coord.core.warnings import Code, RouterCode, StatusWarning
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.net.addresses import join_address
 from coord.router.child import Child, find_program
-from coord.router.file_thread import in_file_thread
 from coord.router.haproxy import HAProxy
 from coord.router.pgbouncer_config import (
     LOGIN_HOLD_MS,
@@ -40,6 +39,7 @@ from coord.router.pgbouncer_users import UsersFile
 from coord.router.proxy import Server
 from coord.router.settings import MAX_CONNECTIONS, RouterSettings
 from coord.system.events import wait_at_most
+from coord.system.file_calls import in_serial_thread
 from coord.system.files import write_atomically
 
 try:
@@ -109,10 +109,10 @@ class PgBouncer:
             log.warning("ignoring %s: the router clears sessions with these", ", ".join(names))
         self._version = await _find_version(self._settings.state)
         await self._haproxy.start()
-        await in_file_thread(self._create_directory)
+        await in_serial_thread(self._create_directory)
         self._secrets.use(self._users.users)
         account = self._configuration.account
-        command = (await in_file_thread(find_program, "pgbouncer"), MAIN_FILE)
+        command = (await in_serial_thread(find_program, "pgbouncer"), MAIN_FILE)
         self._child = child = await Child.start(
             command, self._directory, account=account, on_line=self._on_line
         )
@@ -141,7 +141,7 @@ class PgBouncer:
             return
         self._settings = settings
         try:
-            self._prepared = await in_file_thread(Configuration, settings)
+            self._prepared = await in_serial_thread(Configuration, settings)
         except ConfigError as error:
             self._problems[RouterCode.POOL_SETTINGS_UNUSABLE] = (
                 f"PgBouncer keeps its settings: {error}"
@@ -217,7 +217,7 @@ class PgBouncer:
         finally:
             self._console.close()
             self._listener.close()
-            await asyncio.gather(in_file_thread(self._remove_directory), self._haproxy.stop())
+            await asyncio.gather(in_serial_thread(self._remove_directory), self._haproxy.stop())
 
     async def _hold(self) -> None:
         self._holding = True
@@ -295,9 +295,9 @@ class PgBouncer:
         while True:
             await asyncio.sleep(1)
             self._users.path = self._configuration.auth_file
-            await in_file_thread(self._users.poll)
+            await in_serial_thread(self._users.poll)
             try:
-                changed |= await in_file_thread(self._write_files)
+                changed |= await in_serial_thread(self._write_files)
                 self._secrets.use(self._users.users)
                 self._problems.pop(RouterCode.POOL_FILES_UNUSABLE, None)
             except (CoordError, OSError) as error:
@@ -320,7 +320,7 @@ class PgBouncer:
                 # libpq reads these files in the event loop, so they must be in the kernel's cache.
                 for key in tls.keys() - {"sslmode"}:
                     with suppress(OSError):
-                        await in_file_thread(Path(tls[key]).read_bytes)
+                        await in_serial_thread(Path(tls[key]).read_bytes)
                 await self._secrets.check(self._address, tls, pools)
 
     async def _is_logging_in(self) -> bool:
@@ -401,7 +401,7 @@ class PgBouncer:
 
 async def _find_version(directory: Path) -> tuple[int, ...]:
     lines: list[str] = []
-    command = (await in_file_thread(find_program, "pgbouncer"), "--version")
+    command = (await in_serial_thread(find_program, "pgbouncer"), "--version")
     child = await Child.start(command, directory, on_line=lines.append)
     ending = await asyncio.wait_for(child.wait(), START_TIMEOUT_S)
     if not (match := re.search(r"PgBouncer (\d+)\.(\d+)", "\n".join(lines))):

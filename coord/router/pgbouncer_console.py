@@ -12,8 +12,8 @@ from psycopg.rows import dict_row
 
 from coord.errors import Unavailable
 from coord.net.addresses import split_address
-from coord.router.file_thread import in_file_thread
 from coord.router.pgbouncer_config import ADMIN, CONSOLE
+from coord.system.file_calls import in_serial_thread
 from coord.system.timeouts import scaled
 
 TIMEOUT_S: Final = 10
@@ -58,7 +58,7 @@ class Console:
     async def open(self) -> None:
         """The connection must stay open: a suspended PgBouncer accepts no new one."""
         if self._descriptor is None:
-            self._descriptor = await in_file_thread(os.open, self._directory, os.O_PATH)
+            self._descriptor = await in_serial_thread(os.open, self._directory, os.O_PATH)
         self._connection = await self._in_turn(self._connect)
 
     def close(self) -> None:

@@ -17,9 +17,9 @@ from psycopg.conninfo import make_conninfo
 
 from coord.core.warnings import RouterCode, StatusWarning
 from coord.net.addresses import split_address
-from coord.router.file_thread import in_file_thread
 from coord.router.pgbouncer_console import PROTOCOL_3, Row
 from coord.router.pgbouncer_users import SCRAM_SECRET, Users
+from coord.system.file_calls import in_serial_thread
 from coord.system.timeouts import scaled
 
 TIMEOUT_S: Final = 5
@@ -148,7 +148,7 @@ async def _compare(
         if tls["sslmode"] != "disable":
             writer.write((8).to_bytes(4) + _SSL_REQUEST)
             if await reader.readexactly(1) == b"S":
-                await writer.start_tls(await in_file_thread(_tls_context, tls))
+                await writer.start_tls(await in_serial_thread(_tls_context, tls))
             elif tls["sslmode"] not in ("allow", "prefer"):
                 return None
         answer = await ask(b"", PROTOCOL_3 + b"user\0%s\0database\0%s\0\0" % (name, database))

@@ -14,7 +14,6 @@ from coord.net.addresses import join_address
 from coord.net.sockets import ALL_INTERFACES, bind_all, resolve
 from coord.router.certificates import read_certificates
 from coord.router.child import find_program
-from coord.router.file_thread import in_file_thread
 from coord.router.haproxy import HAProxy
 from coord.router.nodes import Nodes
 from coord.router.pgbouncer_config import Configuration
@@ -22,6 +21,7 @@ from coord.router.proxy import Proxy
 from coord.router.router import Router, first_of
 from coord.router.settings import RouterSettings
 from coord.system.events import wait_at_most
+from coord.system.file_calls import in_serial_thread
 from coord.system.loop_watchdog import protect_process
 from coord.system.memory import lock_used_memory
 from coord.system.service_manager import ServiceManager
@@ -80,7 +80,7 @@ class _Proxies:
 
     async def start(self, settings: RouterSettings) -> None:
         """Raises CoordError."""
-        self._proxy = await in_file_thread(self._create, settings)
+        self._proxy = await in_serial_thread(self._create, settings)
         try:
             await self._proxy.start()
         except OSError as error:

@@ -14,7 +14,6 @@ import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from coord.agent.file_calls import RepeatedRead
 from coord.agent.health.skipping import DRIVER_BLOCKED, SkipRule
 from coord.agent.health.waiting import AnswerWaiter, Overloaded
 from coord.agent.process.guardian_client import GuardianClient
@@ -23,6 +22,7 @@ from coord.agent.settings import About, Check, CheckKind
 from coord.core.warnings import StatusWarning
 from coord.net.addresses import split_address
 from coord.system.clock import process_cpu_s
+from coord.system.file_calls import RepeatedRead
 from coord.system.process import process_stat
 from coord.system.shortage import Attempt, shortage_in
 from coord.system.timeouts import DefaultMs, effective_ms, scaled

@@ -13,12 +13,12 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from coord.agent.file_calls import in_file_thread
 from coord.agent.process.procfs import open_process
 from coord.agent.witness import registry
 from coord.agent.witness.registry import MonitoredMember
 from coord.errors import Conflict, NotFound, TooMuch, Unavailable
 from coord.interfaces import RandomSource
+from coord.system.file_calls import in_file_thread
 
 log = logging.getLogger("coord.agent.witness")
 

@@ -5,7 +5,6 @@ import logging
 from collections.abc import Sequence
 from pathlib import Path
 
-from coord.agent.file_calls import in_file_thread
 from coord.agent.witness import pending
 from coord.agent.witness.registry import MonitoredMember
 from coord.api.v1 import member_pb2
@@ -15,6 +14,7 @@ from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.pool import ChannelPool
 from coord.errors import CoordError
 from coord.system import SystemClock, SystemRandomSource
+from coord.system.file_calls import in_file_thread
 
 log = logging.getLogger("coord.agent.reports")
 

@@ -12,10 +12,10 @@ import pytest
 from coord.agent.databases.driver_thread import DriverThread
 from coord.agent.databases.lineage import continuity
 from coord.agent.databases.storage import disk_probe, volumes
-from coord.agent.file_calls import RepeatedRead
 from coord.agent.supervisor.actions import RoleChange
 from coord.core.replication import Replication, ReplicationState, SyncMode
 from coord.system import SystemClock
+from coord.system.file_calls import RepeatedRead
 from tools.polling import eventually
 
 

@@ -1,7 +1,7 @@
-"""Runs the file calls of the agent's loop in threads.
+"""Runs the file calls of an agent's or a router's event loop in threads.
 
-They have a pool of their own, because a stalled disk can occupy all of it, and a lease in failsafe
-mode needs the loop's default pool to resolve names.
+They have pools of their own, because a stalled disk can occupy all of one, and the loop's default
+pool must stay free to resolve names, for a lease in failsafe mode or a route.
 """
 
 import asyncio
@@ -16,12 +16,18 @@ Arguments = TypeVarTuple("Arguments")
 THREADS_MAX: Final = 16
 REREAD_S: Final = 0.1
 
-# It must not be used before the spare agent is forked.
+# They must not be used before the spare agent is forked.
 _pool = ThreadPool(THREADS_MAX, "files")
+_serial = ThreadPool(1, "files")
 
 
 async def in_file_thread(call: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
     return await asyncio.get_running_loop().run_in_executor(_pool, call, *arguments)
+
+
+async def in_serial_thread(call: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    """Runs calls in order. A cancelled one never runs, or ends before the next."""
+    return await asyncio.get_running_loop().run_in_executor(_serial, call, *arguments)
 
 
 class RepeatedRead(Generic[T]):
