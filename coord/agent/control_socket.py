@@ -27,7 +27,7 @@ from coord.errors import (
     Unavailable,
 )
 
-log = logging.getLogger("coord.agent.desk")  # The released name; log filters may use it.
+log = logging.getLogger(__name__)
 
 REQUEST_BYTES_MAX = 4096
 TIMEOUT_S = 2.0

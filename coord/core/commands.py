@@ -29,7 +29,7 @@ from coord.core.state import Cause, Group, GroupSpec, Lineage, Opening, Router, 
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Found:
+class InitCluster:
     """Bootstraps ("founds") the cluster with the settings that all nodes share. If it is applied
     again, it only adds groups that no earlier configuration contained."""
 
@@ -141,7 +141,7 @@ class Release:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SetHeirs:
+class SetPromotable:
     """Records a group's database identifier and its promotable members (`Group.heirs`). Rejected
     unless the slot is still owned under `term`, so a delayed request from a former owner changes
     nothing."""
@@ -301,7 +301,7 @@ class RemoveMember:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Note:
+class AddAuditEntry:
     """Adds an entry to the audit log, such as the result of a drill."""
 
     request_id: str
@@ -547,7 +547,7 @@ class ReportLoss:
 
 
 Command: TypeAlias = (
-    Found
+    InitCluster
     | Barrier
     | Open
     | Claim
@@ -560,12 +560,12 @@ Command: TypeAlias = (
     | SetPause
     | SetDrain
     | RemoveMember
-    | Note
+    | AddAuditEntry
     | PutAppointment
     | KeepAppointment
     | DropAppointment
     | EndQuiet
-    | SetHeirs
+    | SetPromotable
     | SetNodes
     | RaiseLevel
     | ReportFailsafe

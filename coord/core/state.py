@@ -475,7 +475,7 @@ MOVES_RECORDED = 64
 """A transition records only this many moves, and their total: a group may have 10,000 slots."""
 HISTORY_PER_GROUP = 200
 DRILL = "drill"
-"""The `action` of a `Note` that records a drill."""
+"""The `action` of an `AddAuditEntry` that records a drill."""
 DRILL_STARTED = "start drill"
 DRILLS_KEPT = 100
 """Per group: two years of weekly drills."""

@@ -214,18 +214,18 @@ class Coordinator:
     # ---- input from peers ----
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
-        is_talk = envelope.HasField("talk")
-        if is_talk and self._take_report(peer, envelope.talk):
+        is_node_message = envelope.HasField("node_message")
+        if is_node_message and self._take_report(peer, envelope.node_message):
             return
         answer = self._replica.receive(peer, envelope)
         if answer is not None:
             self._links.send(peer, answer, flush=True)
         if self._replica.has_input:
             self._wake.set()
-        elif is_talk:
+        elif is_node_message:
             self._wake.reschedule(self._replica.due_in_ms())
 
-    def _take_report(self, peer: NodeName, message: peer_pb2.Talk) -> bool:
+    def _take_report(self, peer: NodeName, message: peer_pb2.NodeMessage) -> bool:
         """Notes a peer's report as it arrives. True: the message needs no step."""
         match message.WhichOneof("kind"):
             case "waiting":
@@ -391,7 +391,7 @@ class Coordinator:
                 await asyncio.sleep(early_s)
 
     def _send_report(self, peers: Sequence[NodeName]) -> None:
-        message = peer_pb2.Talk(node_report=self.report())
+        message = peer_pb2.NodeMessage(node_report=self.report())
         self._position.add_to_report(message.node_report, asyncio.get_running_loop().time())
         self._add_report(self.name, message.node_report)
         self._health_log.note_receipts(message.node_report)
@@ -425,7 +425,7 @@ class Coordinator:
         report.node, report.role = self.name, "waiting"
         report.waiting_for.extend(missing)
         for peer in self._others:
-            self._send(peer, peer_pb2.Talk(waiting=report))
+            self._send(peer, peer_pb2.NodeMessage(waiting=report))
 
     def report(self) -> peer_pb2.NodeReport:
         report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
@@ -451,7 +451,7 @@ class Coordinator:
         self._replica.read_barrier(CHECKPOINT_TOKEN)
         self._wake.set()
 
-    def _handle_peer_message(self, peer: NodeName, message: peer_pb2.Talk) -> None:
+    def _handle_peer_message(self, peer: NodeName, message: peer_pb2.NodeMessage) -> None:
         match message.WhichOneof("kind"):
             case "node_report":
                 self._add_report(peer, message.node_report)
@@ -487,8 +487,8 @@ class Coordinator:
             leader, self._new_token(), method, request, actor, timeout_ms
         )
 
-    def _send(self, peer: NodeName, message: peer_pb2.Talk) -> bool:
-        return self._links.send(peer, peer_pb2.Envelope(talk=message))
+    def _send(self, peer: NodeName, message: peer_pb2.NodeMessage) -> bool:
+        return self._links.send(peer, peer_pb2.Envelope(node_message=message))
 
     def _new_token(self) -> int:
         return BARRIER_BIT | int.from_bytes(self._rng.token(7), "big")
@@ -708,7 +708,7 @@ class Coordinator:
         if self._deliver_drill(session, kind, duration_ms, drill_id):
             return True
         drill = {"handle": session, "kind": kind, "duration_ms": duration_ms, "drill_id": drill_id}
-        sent = [self._send(peer, peer_pb2.Talk(drill=drill)) for peer in self._others]
+        sent = [self._send(peer, peer_pb2.NodeMessage(drill=drill)) for peer in self._others]
         return any(sent)
 
     def _deliver_drill(self, handle: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:

@@ -1,7 +1,7 @@
 """Forwards API calls that only the leader can answer over the peer links.
 
-The call and its response travel as opaque bytes in a `Talk`, the protobuf name for any peer message
-outside Raft. On the leader, the server's handler (see `Coordinator.serve_calls`) runs the call.
+The call and its response travel as opaque bytes in a `NodeMessage`. On the leader, the server's
+handler (see `Coordinator.serve_calls`) runs the call.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ class Forwarder:
     """Both ends of forwarding: it sends calls on a follower and serves them on the leader."""
 
     def __init__(
-        self, send: Callable[[NodeName, peer_pb2.Talk], bool], leading: Callable[[], bool]
+        self, send: Callable[[NodeName, peer_pb2.NodeMessage], bool], leading: Callable[[], bool]
     ) -> None:
         self.handler: Handler | None = None
         self._send = send
@@ -71,7 +71,7 @@ class Forwarder:
             accepts_compressed=True,
         )
         try:
-            if not self._send(leader, peer_pb2.Talk(call=call)):
+            if not self._send(leader, peer_pb2.NodeMessage(call=call)):
                 raise Unavailable(
                     f"the leader '{leader}' is not reachable from this node", leader=leader
                 )
@@ -106,7 +106,7 @@ class Forwarder:
         if len(self._serving) >= CALLS_MAX:
             busy = f"the leader is already serving {CALLS_MAX} forwarded calls; try again later"
             answer = peer_pb2.Answered(id=call.id, error="Unavailable", message=busy)
-            self._send(peer, peer_pb2.Talk(answered=answer))
+            self._send(peer, peer_pb2.NodeMessage(answered=answer))
             return
         task = asyncio.get_running_loop().create_task(self._serve_peer(peer, call))
         self._serving.add(task)
@@ -125,7 +125,7 @@ class Forwarder:
         except Exception:
             log.exception("a forwarded call failed", extra={"method": call.method})
             answer.error, answer.message = "CoordError", f"{call.method} failed on the leader"
-        self._send(peer, peer_pb2.Talk(answered=answer))
+        self._send(peer, peer_pb2.NodeMessage(answered=answer))
 
     def close(self) -> None:
         for task in self._serving:

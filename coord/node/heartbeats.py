@@ -174,9 +174,8 @@ class HeartbeatBuffer:
             sequences=self.pending.values(),
             waited_ms=max(0, now_ms - self.since_ms),
         )
-        # `strange` is the protobuf name for heartbeats of unknown sessions.
         for session, (sequence, identity, diagnostics) in self.unknown.items():
-            message.strange.add(
+            message.by_session_id.add(
                 session_id=session, sequence=sequence, identity=identity, diagnostics=diagnostics
             )
         if self._deferred_reports:

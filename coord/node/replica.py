@@ -91,7 +91,7 @@ class Effects:
     """Requests that certainly changed nothing."""
     unknown_sessions: list[SessionId] = field(default_factory=list)
     """Sessions of this node's streams that the cluster does not know."""
-    peer_messages: list[tuple[NodeName, peer_pb2.Talk]] = field(default_factory=list)
+    peer_messages: list[tuple[NodeName, peer_pb2.NodeMessage]] = field(default_factory=list)
     """Messages for the coordinator: node reports, forwarded calls and drills."""
     snapshot_job: SnapshotJob | None = None
     checkpoint: State | None = None
@@ -174,7 +174,7 @@ class Replica:
         """The leader as of the last step. At a change, the buffered heartbeats are sent again."""
         self._leaderless_ms: float | None = -inf
         """Since when it has no contact with a leader. How long this node was down is unknown."""
-        self._inbox: list[tuple[NodeName, peer_pb2.Talk]] = []
+        self._inbox: list[tuple[NodeName, peer_pb2.NodeMessage]] = []
         """Peers' messages for the next step. At most INBOX_MAX; further ones are dropped."""
         self._outbox: list[tuple[NodeName, peer_pb2.Envelope]] = []
         """Messages for peers. This and the next three fields go into the step's `Effects`."""
@@ -182,7 +182,7 @@ class Replica:
         """The requests that certainly changed nothing, by ID."""
         self._unknown_sessions: list[SessionId] = []
         """The sessions of this node's streams that the leader does not know."""
-        self._peer_messages: list[tuple[NodeName, peer_pb2.Talk]] = []
+        self._peer_messages: list[tuple[NodeName, peer_pb2.NodeMessage]] = []
         """The present step's messages that are for the coordinator."""
 
     # ---- startup ----
@@ -225,10 +225,10 @@ class Replica:
         if envelope.HasField("raft"):
             answer = self._engine.receive(peer, envelope.raft)
             return None if answer is None else peer_pb2.Envelope(raft=answer)
-        message = envelope.talk
+        message = envelope.node_message
         if message.HasField("vouching"):
             reply = self.vouching.receive(self.state, peer, message.vouching)
-            return None if reply is None else peer_pb2.Envelope(talk=reply)
+            return None if reply is None else peer_pb2.Envelope(node_message=reply)
         if message.HasField("node_report"):
             self.observe_report(peer, message.node_report)
         batched = message.HasField("beats") and self.leader.try_add_heartbeats(
@@ -354,7 +354,9 @@ class Replica:
             self.cluster_clock.update(self._voters())
         self._follow(leadership.leader, now_ms)
         for peer in self.leader.update_phase(leadership, self.state, now_ms):
-            self._send(peer, peer_pb2.Talk(ask_held=peer_pb2.AskHeld(round=leadership.raft_term)))
+            self._send(
+                peer, peer_pb2.NodeMessage(ask_held=peer_pb2.AskHeld(round=leadership.raft_term))
+            )
         peer_messages = self._read_inbox(now_ms) if self._inbox else []
         self._batch_window.close_if_due(now_ms)
         if self._heartbeats.waiting or self._pending or self.receipts.unmatched:
@@ -397,14 +399,13 @@ class Replica:
         max_age_ms = (self.leases.shortest_wait_ms() or 3000) // 3
         self._heartbeats.requeue(now_ms, max_age_ms, self.state.renewed)
 
-    def _read_inbox(self, now_ms: int) -> list[tuple[NodeName, peer_pb2.Talk]]:
+    def _read_inbox(self, now_ms: int) -> list[tuple[NodeName, peer_pb2.NodeMessage]]:
         """Handles queued peer messages, and returns those that are for the coordinator.
 
-        In the protobuf names, `Talk` is any peer message outside Raft, `strangers` are unknown
-        sessions, and `held` are the heartbeats that a node has buffered for a new leader.
+        In the protobuf names, `held` are the heartbeats that a node has buffered for a new leader.
         """
         inbox, self._inbox = self._inbox, []
-        others: list[tuple[NodeName, peer_pb2.Talk]] = []
+        others: list[tuple[NodeName, peer_pb2.NodeMessage]] = []
         for peer, message in inbox:
             match message.WhichOneof("kind"):
                 case "beats":
@@ -424,15 +425,15 @@ class Replica:
                         message.declined.request_id,
                         error_from_name(message.declined.error, message.declined.message),
                     )
-                case "strangers":
+                case "unknown_sessions":
                     self._unknown_sessions += [
-                        SessionId(id_) for id_ in message.strangers.session_ids
+                        SessionId(id_) for id_ in message.unknown_sessions.session_ids
                     ]
                 case "ask_held":
                     self._requeue_heartbeats(now_ms)
                     heartbeats = self._heartbeats.take(now_ms)
                     held = peer_pb2.Held(round=message.ask_held.round, beats=heartbeats)
-                    self._send(peer, peer_pb2.Talk(held=held))
+                    self._send(peer, peer_pb2.NodeMessage(held=held))
                 case "consent":
                     if message.consent.kept.reports:
                         self.leader.add_heartbeats(peer, message.consent.kept, self.state, now_ms)
@@ -466,23 +467,23 @@ class Replica:
         if tokens and local:
             self.leader.add_barriers(None, tokens)
         elif tokens:
-            self._send(leader, peer_pb2.Talk(forward=peer_pb2.Forward(barriers=tokens)))
+            self._send(leader, peer_pb2.NodeMessage(forward=peer_pb2.Forward(barriers=tokens)))
 
     def _forward_heartbeats(self, leader: NodeName, beats: peer_pb2.Beats, now_ms: int) -> None:
         if leader == self.name:
             self.leader.add_heartbeats(None, beats, self.state, now_ms)
         else:
-            self._send(leader, peer_pb2.Talk(beats=beats))
+            self._send(leader, peer_pb2.NodeMessage(beats=beats))
 
     def _forward_request(self, leader: NodeName, request_id: str, command: bytes) -> None:
         if leader == self.name:
             self.leader.add_request(None, request_id, command)
         else:
             forward = peer_pb2.Forward(request_id=request_id, command=command)
-            self._send(leader, peer_pb2.Talk(forward=forward))
+            self._send(leader, peer_pb2.NodeMessage(forward=forward))
 
-    def _send(self, peer: NodeName, message: peer_pb2.Talk) -> None:
-        self._outbox.append((peer, peer_pb2.Envelope(talk=message)))
+    def _send(self, peer: NodeName, message: peer_pb2.NodeMessage) -> None:
+        self._outbox.append((peer, peer_pb2.Envelope(node_message=message)))
 
     def poll_sync(self) -> list[tuple[NodeName, peer_pb2.Envelope]]:
         """See `Engine.poll_sync`. A follower also forwards its members' heartbeats, so that they
@@ -500,7 +501,7 @@ class Replica:
     def _run_vouching(self, sync_running_ms: int = 0) -> list[tuple[NodeName, peer_pb2.Envelope]]:
         self.vouching.tick(self.state, sync_running_ms)
         outbox, self.vouching.outbox = self.vouching.outbox, []
-        return [(peer, peer_pb2.Envelope(talk=message)) for peer, message in outbox]
+        return [(peer, peer_pb2.Envelope(node_message=message)) for peer, message in outbox]
 
     def finish(self, ready: Ready) -> Effects:
         """Applies the committed entries. Call it only when all of `ready` is on disk."""
@@ -538,7 +539,9 @@ class Replica:
             if origin is None:
                 self._pending.confirm_barriers(tokens, index)
             else:
-                self._send(origin, peer_pb2.Talk(confirmed={"barriers": tokens, "index": index}))
+                self._send(
+                    origin, peer_pb2.NodeMessage(confirmed={"barriers": tokens, "index": index})
+                )
         if self._pending and (passed := self._pending.take_passed(self.state.applied)):
             events.append(Passed(passed))
 
@@ -557,13 +560,16 @@ class Replica:
                 refusal = peer_pb2.Declined(
                     request_id=request_id, error=type(error).__name__, message=error.message
                 )
-                self._send(origin, peer_pb2.Talk(declined=refusal))
+                self._send(origin, peer_pb2.NodeMessage(declined=refusal))
         for origin, sessions in output.unknown_sessions.items():
             if origin is None:
                 self._unknown_sessions += sessions
             else:
                 self._send(
-                    origin, peer_pb2.Talk(strangers=peer_pb2.Strangers(session_ids=sessions))
+                    origin,
+                    peer_pb2.NodeMessage(
+                        unknown_sessions=peer_pb2.UnknownSessions(session_ids=sessions)
+                    ),
                 )
 
     def _apply(self, entry: Entry) -> list[Event]:

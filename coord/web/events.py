@@ -30,7 +30,7 @@ from coord.web.auth import is_revoked
 from coord.web.dashboard_state import DashboardState
 from coord.web.json_api import Call
 
-log = logging.getLogger("coord.web.live")
+log = logging.getLogger(__name__)
 
 VIEWERS_MAX: Final = 64
 """Each viewer holds one connection and at most one event. Viewers are also limited to a quarter of

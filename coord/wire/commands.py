@@ -65,7 +65,7 @@ def is_transfer(stored: bytes, start: int = 0) -> bool:
 
 _UNORDERED = tuple(
     command.SerializeToString()[:-1]
-    for command in (command_pb2.Command(configure={}), command_pb2.Command(set_heirs={}))
+    for command in (command_pb2.Command(configure={}), command_pb2.Command(set_promotable={}))
 )
 
 

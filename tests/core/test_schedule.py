@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from coord.core.commands import (
+    AddAuditEntry,
     DeleteGroup,
     DropAppointment,
     KeepAppointment,
-    Note,
     PutAppointment,
 )
 from coord.core.schedule import (
@@ -119,7 +119,9 @@ def test_a_weekly_drill_stays_in_its_window_although_each_begins_a_little_late()
 
 def test_the_record_of_drills_outlives_the_audit_log(pair):
     def note(number, action, target="payments"):
-        pair.apply(Note(request_id="", action=action, target=target, outcome=f"number {number}"))
+        pair.apply(
+            AddAuditEntry(request_id="", action=action, target=target, outcome=f"number {number}")
+        )
 
     note(0, "drill")
     pair.state.audit = pair.state.audit[-1:]

@@ -20,7 +20,7 @@ from coord.core.slo import summarize_delays
 from coord.core.state import Cause, Failback, FailoverMode, Group
 from coord.wire.api import group_to_proto, transition_to_proto
 from coord.wire.states import decode_state, encode_state
-from tests.support.core.harness import Harness, set_heirs
+from tests.support.core.harness import Harness, set_promotable
 
 TIMEOUT_MS = 2000
 
@@ -155,7 +155,7 @@ def test_a_large_group_gives_each_owners_detail_once_and_ends_its_transition_onc
 @pytest.mark.parametrize("serves", [True, False])
 def test_a_failover_to_a_starting_database_waits_until_it_serves_or_objects(serves):
     cluster = Cluster()
-    set_heirs(cluster, "a", "b")
+    set_promotable(cluster, "a", "b")
     assert [may_yet_object(cluster.view, cluster.group, one) for one in "ab"] == [True, False]
     cluster.serve() if serves else cluster.report("a", health=FAILED)
     assert not may_yet_object(cluster.view, cluster.group, "a")
@@ -163,7 +163,7 @@ def test_a_failover_to_a_starting_database_waits_until_it_serves_or_objects(serv
 
 def test_a_forced_database_has_time_to_drop_the_objection_that_was_overruled():
     cluster = Cluster()
-    set_heirs(cluster, "a", "b")
+    set_promotable(cluster, "a", "b")
     cluster.report("b", health=FAILED, detail="c may have newer commits")
     cluster.apply(failover(cluster.view, cluster.group, 0, "b", now=False)[0])
     cluster.obey()
@@ -205,12 +205,12 @@ def test_an_owner_that_stays_failing_is_asked_to_release(recovers):
         lambda cluster: cluster.apply(c.SetPause(request_id="p", group="payments", paused=True)),
         lambda cluster: cluster.report("b", health=FAILED),
         lambda cluster: cluster.report("b", health=DEGRADED),
-        lambda cluster: set_heirs(cluster, "a"),
+        lambda cluster: set_promotable(cluster, "a"),
         # A database in crash recovery does not know its position, and may have the most commits.
-        lambda cluster: (set_heirs(cluster), cluster.report("b", progress=5)),
+        lambda cluster: (set_promotable(cluster), cluster.report("b", progress=5)),
         lambda cluster: (cluster.report("a", progress=6), cluster.report("b", progress=5)),
         lambda cluster: (
-            set_heirs(cluster, "a", "b"),
+            set_promotable(cluster, "a", "b"),
             cluster.report(
                 "b", replication=Replication(state=ReplicationState.STREAMING, lag_ms=60_000)
             ),
@@ -238,7 +238,7 @@ def test_a_database_moves_to_an_heir_while_starting_but_not_while_it_waits_for_a
     starting, failing = (Cluster(serve_timeout_ms=TIMEOUT_MS) for _ in range(2))
     failing.serve()
     for cluster in (starting, failing):
-        set_heirs(cluster, "a", "b")
+        set_promotable(cluster, "a", "b")
         cluster.say("a", "waiting")
         cluster.wait(TIMEOUT_MS + 100)
         cluster.obey()
@@ -303,7 +303,7 @@ def test_the_default_limit_is_far_above_the_slowest_start():
 
 def test_the_start_that_may_have_restored_a_database_does_not_raise_the_limit():
     cluster = Cluster()
-    set_heirs(cluster, "a", "b")
+    set_promotable(cluster, "a", "b")
     cluster.serve(delay_ms=12 * DEFAULT_TIMEOUT_MS)
     assert serve_timeout_ms(cluster.state.groups[cluster.group]) == DEFAULT_TIMEOUT_MS
     cluster.release("a")

@@ -43,7 +43,9 @@ class Cluster(Replicas):
             if node.name not in self.older:
                 node.replica.cluster_clock.add_to_report(report)
             for peer in self.others(node.name):
-                self.send(node.name, peer.name, peer_pb2.Envelope(talk={"node_report": report}))
+                self.send(
+                    node.name, peer.name, peer_pb2.Envelope(node_message={"node_report": report})
+                )
 
     def set_clocks(self, skew_ms, *nodes):
         self.skews_ms.update({node.name: skew_ms for node in nodes or self.nodes.values()})

@@ -70,9 +70,13 @@ class Node(Stepped):
         self.messages.append((peer, envelope))
         return peer in self.reachable
 
-    def talk(self, kind):
+    def sent_of(self, kind):
         """The messages of one kind, with their receivers."""
-        return [(to, getattr(e.talk, kind)) for to, e in self.messages if e.talk.HasField(kind)]
+        return [
+            (to, getattr(e.node_message, kind))
+            for to, e in self.messages
+            if e.node_message.HasField(kind)
+        ]
 
     async def start(self):
         self.task = asyncio.create_task(self.coordinator.run())
@@ -87,8 +91,8 @@ class Node(Stepped):
     async def apply(self, *commands):
         await self.wake(committed=self.entries(*commands))
 
-    async def deliver(self, peer="n2", **talk):
-        self.coordinator.receive(peer, Envelope(talk=talk))
+    async def deliver(self, peer="n2", **node_message):
+        self.coordinator.receive(peer, Envelope(node_message=node_message))
         await settle()
 
     def attach(self, session, **options):
@@ -171,7 +175,7 @@ async def test_an_idle_node_takes_a_routine_report_without_a_step(node, is_idle,
 async def test_a_routine_report_does_not_overtake_one_that_waits_for_a_step(node):
     node.engine.idle, node.replica.state.feature_level = True, FEATURE_LEVEL
     earlier = {"node": "n2", "feature_level": 1, "zone": "earlier"}
-    node.coordinator.receive("n2", Envelope(talk={"node_report": earlier}))
+    node.coordinator.receive("n2", Envelope(node_message={"node_report": earlier}))
     await node.deliver(node_report={"node": "n2", "feature_level": FEATURE_LEVEL, "zone": "later"})
     assert [one.zone for one in node.coordinator.nodes() if one.node == "n2"] == ["later"]
     assert node.replica.leader.context.levels.peer_levels == {"n2": FEATURE_LEVEL}
@@ -288,7 +292,9 @@ async def test_callers_with_one_request_id_share_one_request(node):
     with pytest.raises(OutcomeUnknown, match="another call") as unknown:
         await node.coordinator.submit(NOTE, timeout_ms=1)
     assert unknown.value.facts == {"request_id": "r"}
-    assert [(to, one.command) for to, one in node.talk("forward")] == [("n2", encode_command(NOTE))]
+    assert [(to, one.command) for to, one in node.sent_of("forward")] == [
+        ("n2", encode_command(NOTE))
+    ]
     await node.apply(NOTE)
     assert (await patient).index == 4
 
@@ -311,10 +317,10 @@ async def test_a_request_is_sent_until_its_timeout_also_without_its_caller(node,
     assert isinstance(result, OutcomeUnknown) or cancelled
     node.clock.ms += RESEND_MS
     await node.wake()
-    assert len(node.talk("forward")) == 1
+    assert len(node.sent_of("forward")) == 1
     retry = await started(node.coordinator.submit(NOTE))
     await node.apply(NOTE)
-    assert ((await retry).index, len(node.talk("forward"))) == (4, 2)
+    assert ((await retry).index, len(node.sent_of("forward"))) == (4, 2)
 
 
 async def test_a_read_waits_for_its_own_barrier_and_withdraws_it_after_the_timeout(node):
@@ -323,7 +329,7 @@ async def test_a_read_waits_for_its_own_barrier_and_withdraws_it_after_the_timeo
         await node.coordinator.read_barrier(timeout_ms=20)
     node.clock.ms += RESEND_MS
     await node.wake()
-    [own], [other], again = (list(one.barriers) for _, one in node.talk("forward"))
+    [own], [other], again = (list(one.barriers) for _, one in node.sent_of("forward"))
     assert (again, own & other & BARRIER_BIT) == ([own], BARRIER_BIT)
     await node.apply(c.Barrier(tokens=(other, RAFT_TERM)))
     assert not read.done()
@@ -340,11 +346,11 @@ async def test_a_heartbeat_is_forwarded_with_its_claimed_identity_without_other_
     for session in (b"x", b"y"):
         node.coordinator.heartbeat(session, 5, NO_REPORT)
     node.clock.ms += 50
-    await until(lambda: node.talk("beats"))
-    [(_, beats)] = node.talk("beats")
+    await until(lambda: node.sent_of("beats"))
+    [(_, beats)] = node.sent_of("beats")
     assert (beats.sequences, len(beats.taken), beats.reports[0].report.health) == ([4], 1, 2)
-    assert [one.identity for one in beats.strange] == ["svc", ""]
-    await node.deliver(strangers={"session_ids": [b"x"]})
+    assert [one.identity for one in beats.by_session_id] == ["svc", ""]
+    await node.deliver(unknown_sessions={"session_ids": [b"x"]})
     assert stream.closed.call_args.args[:2] == (b"x", "unknown")
 
 
@@ -360,7 +366,7 @@ async def test_a_leader_proposes_forwarded_heartbeats_without_other_input(leader
 @pytest.mark.parametrize("lost", [False, True])
 async def test_a_follower_forwards_a_call_and_waits_for_the_answer(node, lost):
     answer = await started(node.coordinator.call_leader("Pause", b"request", actor="ann"))
-    [(to, sent)] = node.talk("call")
+    [(to, sent)] = node.sent_of("call")
     assert (to, sent.method, sent.request, sent.actor) == ("n2", "Pause", b"request", "ann")
     if lost:
         node.coordinator.disconnected("n2")
@@ -378,13 +384,13 @@ async def test_the_leader_sends_the_facts_of_a_forwarded_calls_error(leader):
 
     leader.coordinator.serve_calls(refuse)
     await leader.deliver("n3", call={"id": 5, "method": "RestartGroup"})
-    [(_, answered)] = leader.talk("answered")
+    [(_, answered)] = leader.sent_of("answered")
     assert dict(answered.facts) == {"downtime": "nothing serves", "log_index": "7"}
 
 
 async def test_a_follower_raises_a_forwarded_error_with_its_facts(node):
     answer = await started(node.coordinator.call_leader("RestartGroup", b""))
-    [(_, sent)] = node.talk("call")
+    [(_, sent)] = node.sent_of("call")
     facts = {"downtime": "nothing serves", "name": "db-2"}
     await node.deliver(answered={"id": sent.id, "error": "Conflict", "facts": facts})
     with pytest.raises(Conflict) as refusal:
@@ -400,7 +406,7 @@ async def test_only_an_active_leader_serves_calls(leader):
     coordinator.serve_calls(handler)
     assert await coordinator.call_leader("Pause", b"x") == b"('Pause', b'x', '', 0)"
     await leader.deliver("n3", call={"id": 5, "method": "Pause", "actor": "ann", "timeout_ms": 9})
-    [(to, answered)] = leader.talk("answered")
+    [(to, answered)] = leader.sent_of("answered")
     assert (to, answered.response) == ("n3", b"('Pause', b'', 'ann', 9)")
     assert coordinator.leader_view().state is coordinator.state
     for change in (
@@ -419,11 +425,11 @@ async def test_a_drill_reaches_only_a_member_that_agreed_on_whichever_node_it_is
     await node.apply(OPEN)
     drill, request = ("freeze", 400, "d1"), node.coordinator.request_drill
     fields = dict(zip(("handle", "kind", "duration_ms", "drill_id"), (2, *drill), strict=True))
-    assert (request(9, *drill), node.talk("drill")) == (False, [])
+    assert (request(9, *drill), node.sent_of("drill")) == (False, [])
     node.reachable = {"n3"}
     assert request(2, *drill)
-    assert node.talk("drill") == [
-        (to, Envelope(talk={"drill": fields}).talk.drill) for to in ("n2", "n3")
+    assert node.sent_of("drill") == [
+        (to, Envelope(node_message={"drill": fields}).node_message.drill) for to in ("n2", "n3")
     ]
     unwilling, willing, node.reachable = node.attach(b"a"), node.attach(b"b"), set()
     assert (request(1, *drill), request(2, *drill)) == (False, True)
@@ -442,7 +448,7 @@ async def test_a_draining_leader_hands_over_until_it_succeeds_or_its_time_is_up(
     for _ in range(2):
         await leader.coordinator.drain()
     assert transfer.mock_calls == [call("n3"), call(None), call(None)]
-    _, last = leader.talk("node_report")[-1]
+    _, last = leader.sent_of("node_report")[-1]
     assert (last.stopping, len(last.handover_terms)) == (True, 1)
 
 
@@ -455,7 +461,7 @@ async def test_a_node_that_waits_for_its_first_start_does_not_count_as_running(i
     coordinator.connected("n2")
     coordinator.report_waiting(("n3",))
     own = NodeReport(node="n1", role="waiting", zone="z", waiting_for=["n3"])
-    assert idle.talk("waiting") == [("n2", own), ("n3", own)]
+    assert idle.sent_of("waiting") == [("n2", own), ("n3", own)]
     assert (coordinator.waiting_for, coordinator.status().leader) == (("n3",), None)
     for peer in ("n2", "n3"):
         await idle.deliver(peer, waiting={"node": peer})
@@ -463,7 +469,7 @@ async def test_a_node_that_waits_for_its_first_start_does_not_count_as_running(i
     coordinator.disconnected("n3")
     await idle.deliver(node_report={"node": "n2"})
     assert (coordinator.waiting_nodes(), coordinator.nodes()) == ([own], [NodeReport(node="n2")])
-    assert idle.talk("node_report") == []
+    assert idle.sent_of("node_report") == []
     await idle.start()
     assert (coordinator.waiting_nodes(), coordinator.waiting_for) == ([], ())
 
@@ -472,8 +478,8 @@ async def test_a_running_node_reports_to_all_and_again_to_a_peer_that_connects(n
     node.attach(b"a")
     node.coordinator.connected("n3")
     assert node.engine.calls[-1] == ("connected", "n3")
-    assert [to for to, _ in node.talk("node_report")] == ["n2", "n3", "n3"]
-    own = node.talk("node_report")[-1][1]
+    assert [to for to, _ in node.sent_of("node_report")] == ["n2", "n3", "n3"]
+    own = node.sent_of("node_report")[-1][1]
     assert (own.node, own.zone, own.streams, own.applied_index) == ("n1", "z", 1, 3)
     await node.deliver(node_report={"node": "n2", "role": "leader"})
     assert [report.node for report in node.coordinator.nodes()] == ["n1", "n2"]
@@ -501,7 +507,7 @@ async def test_a_member_is_unfit_before_its_first_heartbeat_and_if_the_leader_sa
 
 async def test_a_leader_announces_an_unfit_member_at_once(leader):
     await leader.deliver(beats={"reports": [{"handle": 1, "report": {"health": 2}}]})
-    await until(lambda: leader.talk("node_report")[-1][1].unfit == [1])
+    await until(lambda: leader.sent_of("node_report")[-1][1].unfit == [1])
     count = len(leader.messages)
     await leader.wake()
     assert len(leader.messages) == count
@@ -512,8 +518,8 @@ async def test_a_leader_announces_an_unfit_member_at_once(leader):
 async def test_reports_repeat_without_a_cause(idle, monkeypatch):
     monkeypatch.setattr(module, "REPORT_EVERY_MS", 10)
     await idle.start()
-    await until(lambda: len(idle.talk("node_report")) >= 6)
-    assert all(one != two for (one, _), (two, _) in pairwise(idle.talk("node_report")))
+    await until(lambda: len(idle.sent_of("node_report")) >= 6)
+    assert all(one != two for (one, _), (two, _) in pairwise(idle.sent_of("node_report")))
 
 
 async def test_reports_that_are_always_due_keep_their_gap(idle, monkeypatch):
@@ -521,8 +527,8 @@ async def test_reports_that_are_always_due_keep_their_gap(idle, monkeypatch):
     monkeypatch.setattr(module, "REPORT_GAP_MS", 30)
     started_s = asyncio.get_running_loop().time()
     await idle.start()
-    await until(lambda: len(idle.talk("node_report")) >= 6)
-    rounds = len(idle.talk("node_report")) / 2
+    await until(lambda: len(idle.sent_of("node_report")) >= 6)
+    rounds = len(idle.sent_of("node_report")) / 2
     assert asyncio.get_running_loop().time() - started_s >= (rounds - 1) * 0.029
 
 
@@ -540,8 +546,8 @@ async def test_the_time_since_the_last_majority_starts_with_the_first(idle, monk
 
 async def test_a_checkpoint_is_hashed_and_announced(node):
     await node.apply(c.Barrier(tokens=(module.CHECKPOINT_TOKEN,)))
-    await until(lambda: node.talk("node_report")[-1][1].checkpoints)
-    assert [(to, one.checkpoints[0].index) for to, one in node.talk("node_report")[-2:]] == [
+    await until(lambda: node.sent_of("node_report")[-1][1].checkpoints)
+    assert [(to, one.checkpoints[0].index) for to, one in node.sent_of("node_report")[-2:]] == [
         ("n2", 4),
         ("n3", 4),
     ]
@@ -550,16 +556,16 @@ async def test_a_checkpoint_is_hashed_and_announced(node):
 async def test_a_requested_comparison_asks_the_leader_for_a_checkpoint(node, monkeypatch):
     monkeypatch.setattr(state_check, "MIN_INTERVAL_S", 0)
     node.coordinator.compare_state()
-    await until(lambda: node.talk("forward"))
-    assert node.talk("forward")[0][1].barriers == [module.CHECKPOINT_TOKEN]
+    await until(lambda: node.sent_of("forward"))
+    assert node.sent_of("forward")[0][1].barriers == [module.CHECKPOINT_TOKEN]
 
 
 async def test_requests_that_wait_for_each_other_are_sent_without_other_input(node):
     notes = [replace(NOTE, request_id=str(number)) for number in range(CONCURRENT_MIN)]
     requests = [await started(node.coordinator.submit(note)) for note in notes]
-    assert len(node.talk("forward")) == CONCURRENT_MIN - 1
+    assert len(node.sent_of("forward")) == CONCURRENT_MIN - 1
     node.clock.ms += 50
-    await until(lambda: len(node.talk("forward")) == CONCURRENT_MIN)
+    await until(lambda: len(node.sent_of("forward")) == CONCURRENT_MIN)
     await node.apply(*notes)
     await asyncio.gather(*requests)
 

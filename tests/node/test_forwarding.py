@@ -22,17 +22,19 @@ async def forward(method: str, reply: bytes, *, released: bool = False) -> bytes
     async def handler(*_):
         return reply
 
-    def to_leader(_, talk):
-        call = peer_pb2.Call(id=talk.call.id, method=method) if released else talk.call
+    def to_leader(_, node_message):
+        call = (
+            peer_pb2.Call(id=node_message.call.id, method=method) if released else node_message.call
+        )
         leader.handle_call("n2", call)
         return True
 
-    def to_follower(_, talk):
-        answer = talk.answered
+    def to_follower(_, node_message):
+        answer = node_message.answered
         if released:
             known = ("id", "response", "error", "message")
             answer = peer_pb2.Answered(**{name: getattr(answer, name) for name in known})
-        if talk.ByteSize() > FRAME_BYTES:
+        if node_message.ByteSize() > FRAME_BYTES:
             follower.on_disconnect("n1")
         follower.handle_response(answer)
 

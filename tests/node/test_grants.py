@@ -17,8 +17,8 @@ from coord.core.commands import (
     Release,
     RemoveMember,
     SetDrain,
-    SetHeirs,
     SetPause,
+    SetPromotable,
     Transfer,
 )
 from coord.core.planning import requests
@@ -71,7 +71,7 @@ class Service:
         )
 
     def do(self, kind, **fields):
-        if kind is not SetHeirs:
+        if kind is not SetPromotable:
             fields["at_ms"] = self.replicas.clock.wall_ms()
         outcome = self.submit(kind(request_id="", **fields))
         assert not outcome.error, outcome.message
@@ -223,7 +223,7 @@ OBSTACLES = {
     "heirs": (
         {},
         {},
-        lambda s: s.do(SetHeirs, group="g", slot=0, term=s.group.slots[0].term, heirs=("a",)),
+        lambda s: s.do(SetPromotable, group="g", slot=0, term=s.group.slots[0].term, heirs=("a",)),
     ),
     "manual": ({"failover": FailoverMode.MANUAL}, {}, None),
     "pause": ({}, {}, lambda s: s.do(SetPause, group="g", paused=True)),

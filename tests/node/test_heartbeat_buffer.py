@@ -46,7 +46,7 @@ def test_a_message_has_everything_that_was_buffered(buffer):
         handles=[1],
         sequences=[4],
         waited_ms=30,
-        strange=[
+        by_session_id=[
             {"session_id": b"x", "sequence": 5, "identity": "svc"},
             {"session_id": b"y", "sequence": 6},
         ],

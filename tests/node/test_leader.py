@@ -34,7 +34,7 @@ from tests.support.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine
 
 WALL_MS, WINDOW_MS = 1_700_000, 50
 FIRST_BARRIER = c.Barrier(tokens=(RAFT_TERM,))
-NOTE = c.Note(request_id="r")
+NOTE = c.AddAuditEntry(request_id="r")
 PLAIN, FAILSAFE = Group(name="p"), Group(name="f", spec=GroupSpec(failsafe_ms=9000))
 
 
@@ -178,7 +178,7 @@ def test_it_expires_nothing_and_serves_no_request_until_its_barrier_is_applied()
 @pytest.mark.parametrize(
     "part",
     [
-        {"strange": [{"session_id": b"a", "sequence": 3}]},
+        {"by_session_id": [{"session_id": b"a", "sequence": 3}]},
         {"reports": [{"handle": 1, "report": {"health": FAILED}}]},
     ],
 )
@@ -189,7 +189,7 @@ def test_while_it_catches_up_it_renews_at_once_and_keeps_what_needs_the_state(pa
     assert node.due_in_ms == 0
     assert node.step() == [c.Renew(handles=(9,), sequences=(1,))]
     node.join("a")
-    renewals = [c.Renew(handles=(1,), sequences=(3,))] if "strange" in part else []
+    renewals = [c.Renew(handles=(1,), sequences=(3,))] if "by_session_id" in part else []
     assert node.step() == [*renewals, FIRST_BARRIER]
     assert node.leader.has_report(1) == ("reports" in part)
 
@@ -235,7 +235,7 @@ def test_calls_that_outlast_a_leadership_leave_nothing_behind():
 def test_an_empty_cluster_is_founded_before_anything_else():
     node = Node()
     node.state = State(applied=1)
-    found = c.Found(settings=SETTINGS, at_ms=WALL_MS)
+    found = c.InitCluster(settings=SETTINGS, at_ms=WALL_MS)
     assert node.reach(LeaderPhase.CATCHING_UP).step() == [found]
     assert (node.step(RETRY_MS - 1), node.due_in_ms) == ([], 1)
     assert node.step(1) == [found]
@@ -276,7 +276,7 @@ def test_a_cluster_is_founded_with_a_later_setting_only_at_its_feature_level(in_
     if in_time:
         node.leader.context.levels.peer_levels = {"n2": FEATURE_LEVEL, "n3": FEATURE_LEVEL}
         node.apply(*node.step())
-    assert node.step(1) == [c.Found(settings=later if in_time else SETTINGS, at_ms=WALL_MS)]
+    assert node.step(1) == [c.InitCluster(settings=later if in_time else SETTINGS, at_ms=WALL_MS)]
 
 
 def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():
@@ -323,7 +323,7 @@ def test_a_cluster_gets_no_uid_while_a_node_is_too_old_for_one():
 
 def test_a_peer_whose_buffer_comes_late_learns_of_its_unknown_sessions():
     node = active()
-    node.held("n3", strange=[{"session_id": b"?", "sequence": 1}])
+    node.held("n3", by_session_id=[{"session_id": b"?", "sequence": 1}])
     assert node.output.unknown_sessions == {"n3": [b"?"]}
 
 
@@ -344,7 +344,7 @@ def test_a_batch_is_due_one_window_after_its_first_heartbeat_reached_any_node(fa
 
 def test_only_plain_heartbeats_at_an_active_leader_take_the_fast_path():
     node = active()
-    for part in ("strange", "reports", "taken"):
+    for part in ("by_session_id", "reports", "taken"):
         assert not node.leader.try_add_heartbeats(Beats(**{part: [{}]}), 0)
     assert not Node().reach(LeaderPhase.COMMITTING).leader.try_add_heartbeats(Beats(), 0)
 
@@ -360,9 +360,9 @@ def test_a_heartbeat_that_has_arrived_is_proposed_before_the_expiry():
 
 def test_only_an_active_leader_declares_a_session_unknown():
     node = Node().reach(LeaderPhase.COMMITTING)
-    node.beats(strange=[{"session_id": b"x"}])
+    node.beats(by_session_id=[{"session_id": b"x"}])
     node.apply(FIRST_BARRIER)
-    node.beats(strange=[{"session_id": b"y"}])
+    node.beats(by_session_id=[{"session_id": b"y"}])
     assert node.output.unknown_sessions == {"n2": [b"y"]}
 
 
@@ -370,7 +370,7 @@ def test_only_an_active_leader_declares_a_session_unknown():
 def test_a_heartbeat_by_session_id_counts_only_from_its_owner(identity, counts):
     node = active()
     node.join("c", identity="svc")
-    node.beats(strange=[{"session_id": b"c", "sequence": 4, "identity": identity}])
+    node.beats(by_session_id=[{"session_id": b"c", "sequence": 4, "identity": identity}])
     assert node.step(WINDOW_MS) == [c.Renew(handles=(3,), sequences=(4,))] * counts
 
 

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from coord.core.commands import Note
+from coord.core.commands import AddAuditEntry
 from coord.core.events import Passed
 from coord.node.coordinator import BARRIER_BIT
 from coord.node.leader.reads import READ_BIT, Reads
@@ -49,7 +49,7 @@ def test_a_deposed_leader_that_has_not_noticed_passes_no_read():
     replicas.cut = {frozenset((old.name, other.name)) for other in replicas.others(old.name)}
     old.alive = False  # It is frozen.
     new = replicas.settle()
-    index = replicas.submit(new, Note(request_id="r")).index
+    index = replicas.submit(new, AddAuditEntry(request_id="r")).index
     old.alive = True
     has_passed = read(old)
     replicas.run(2000)
@@ -63,7 +63,7 @@ def test_a_follower_that_lags_passes_a_read_only_with_the_leaders_log():
     replicas, leader = settled()
     slow, _ = replicas.others(leader.name)
     slow.sync_ms = 120
-    index = replicas.submit(leader, Note(request_id="r")).index
+    index = replicas.submit(leader, AddAuditEntry(request_id="r")).index
     has_passed = read(slow)
     assert slow.replica.state.applied < index
     replicas.until(has_passed, what="the read passed")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.commands import Note
+from coord.core.commands import AddAuditEntry
 from coord.wire.commands import encode_command
 
 
@@ -14,7 +14,7 @@ def test_an_overwritten_entry_does_not_pass_its_receive_time_on(replicas, report
     replicas.run(500)
     replicas.cut = {frozenset((old.name, peer.name)) for peer in replicas.others(old.name)}
     for number in range(10):
-        note = Note(request_id=str(number), action="test", target="", outcome="")
+        note = AddAuditEntry(request_id=str(number), action="test", target="", outcome="")
         old.replica.submit(note.request_id, encode_command(note))
     old.step()
     replicas.run(5000)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.commands import Ending, Note, PutGroup, Transfer
+from coord.core.commands import AddAuditEntry, Ending, PutGroup, Transfer
 from coord.core.events import Passed, Renewed
 from coord.core.ids import SessionId
 from coord.core.planning.ranking import Report
@@ -156,7 +156,7 @@ def test_all_nodes_restart_from_snapshots_and_logs(replicas):
     leader = replicas.settle()
     session = replicas.join(leader, "a")
     for number in range(250):
-        leader.replica.submit(f"n{number}", encode(Note(request_id=f"n{number}")))
+        leader.replica.submit(f"n{number}", encode(AddAuditEntry(request_id=f"n{number}")))
     replicas.until(lambda: leader.replica.state.applied > 250, what="all is applied")
     replicas.run(200)
     term = leader.replica.state.groups["payments"].slots[0].term
@@ -178,7 +178,7 @@ def test_the_size_of_the_log_also_triggers_a_snapshot(replicas, monkeypatch):
     replicas.create(leader, "small")
     assert "snapshot" not in leader.disk.names()
     monkeypatch.setattr(replica_module, "SNAPSHOT_BYTES", 1000)
-    note = Note(request_id="large", outcome="x" * 1000)
+    note = AddAuditEntry(request_id="large", outcome="x" * 1000)
     replicas.submit(leader, note)
     assert "snapshot" in leader.disk.names()
     assert leader.replica.state.applied < leader.replica.snapshot_every
@@ -191,7 +191,7 @@ def test_a_node_that_is_far_behind_catches_up_from_a_snapshot(replicas):
     session = replicas.join(node, "a")
     node.crash()
     for number in range(300):
-        leader.replica.submit(f"n{number}", encode(Note(request_id=f"n{number}")))
+        leader.replica.submit(f"n{number}", encode(AddAuditEntry(request_id=f"n{number}")))
         replicas.run(2)
     node.start()
     node.events.clear()
@@ -254,7 +254,7 @@ def test_the_leader_gets_reports_from_every_node(replicas):
 def test_a_node_refuses_another_cluster_but_follows_the_clusters_drift(replicas):
     leader = replicas.settle()
     for number in range(150):
-        leader.replica.submit(f"n{number}", encode(Note(request_id=f"n{number}")))
+        leader.replica.submit(f"n{number}", encode(AddAuditEntry(request_id=f"n{number}")))
     replicas.until(lambda: leader.replica.state.applied > 150, what="a snapshot was made")
     settings = leader.replica._settings
     leader.crash()

@@ -26,7 +26,7 @@ from coord.node.batch_window import CONCURRENT_MIN, GAP_MS
 from coord.node.heartbeats import TAKEN_MAX
 from coord.node.pending import RESEND_MS
 from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, IDLE_STEP_MS, MIN_RESEND_MS
-from coord.store.v1.peer_pb2 import Envelope, NodeReport, Talk
+from coord.store.v1.peer_pb2 import Envelope, NodeMessage, NodeReport
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 from tests.support.node.scripted import RAFT_TERM, SETTINGS
@@ -54,7 +54,7 @@ def test_a_snapshot_restarts_every_lease_and_answers_the_requests_that_it_covers
     assert (effects.installed, effects.events) == (True, [Answered("r", state.requests["r"])])
     assert (node.replica.state, node.replica.snapshot_index) == (state, state.applied)
     assert (leases.silent_ms(1), leases.left_ms(2)) == (-1, 2010)
-    assert [talk.forward.request_id for _, talk in node.sent(RESEND_MS)] == ["s"]
+    assert [node_message.forward.request_id for _, node_message in node.sent(RESEND_MS)] == ["s"]
     assert ("limit_backoff", 2010) in node.engine.calls
     leases.now_ms += 2010
     assert leases.due() == [(2, state.applied - 1)]
@@ -92,7 +92,7 @@ def test_an_entry_that_this_node_cannot_apply_stops_it(node, index, command, err
 def test_a_node_stops_when_its_log_founds_another_cluster(node):
     node.step(install=snapshot_of(State()))
     with pytest.raises(ConfigError, match="'x'"):
-        node.commit(c.Found(settings=replace(SETTINGS, cluster_id="x")))
+        node.commit(c.InitCluster(settings=replace(SETTINGS, cluster_id="x")))
 
 
 @pytest.mark.parametrize(("raft_term", "silent_ms"), [(RAFT_TERM, 30), (RAFT_TERM - 1, 0)])
@@ -146,10 +146,10 @@ def test_heartbeats_are_forwarded_together_when_they_are_due(node):
     assert node.replica.heartbeat(b"a", 4, Report(health=2), [(0, 1)])
     assert (node.sent(24), node.due_in_ms, node.replica.taken_capacity) == ([], 1, TAKEN_MAX - 1)
     assert not node.replica.heartbeat(b"x", 5, NO_REPORT, ())
-    [(peer, talk)] = node.sent(1)
-    beats = talk.beats
+    [(peer, node_message)] = node.sent(1)
+    beats = node_message.beats
     assert (peer, beats.sequences, beats.waited_ms, len(beats.taken)) == ("n2", [4], 25, 1)
-    assert (beats.strange[0].sequence, beats.strange[0].identity) == (5, "")
+    assert (beats.by_session_id[0].sequence, beats.by_session_id[0].identity) == (5, "")
     assert beats.reports[0].report.health == 2
 
 
@@ -169,7 +169,11 @@ def test_a_new_leader_gets_what_the_old_one_may_have_lost(node, asked, age_ms, a
     node.commit(applied)
     node.receive("n3", ask_held={"round": 8}) if asked else node.engine.follow("n3")
     sent = node.sent(age_ms) + node.sent(100)
-    beats = [talk.held.beats if asked else talk.beats for peer, talk in sent if peer == "n3"]
+    beats = [
+        node_message.held.beats if asked else node_message.beats
+        for peer, node_message in sent
+        if peer == "n3"
+    ]
     assert [sequence for one in beats for sequence in one.sequences] == repeated
     assert not asked or sent[0][1].held.round == 8
 
@@ -181,8 +185,8 @@ def test_requests_and_barriers_are_resent_until_they_are_applied(node):
     node.replica.cancel_barrier(6)
     assert node.due_in_ms == MIN_RESEND_MS
     expected = [
-        ("n2", Talk(forward={"request_id": "r", "command": ENCODED})),
-        ("n2", Talk(forward={"barriers": [5]})),
+        ("n2", NodeMessage(forward={"request_id": "r", "command": ENCODED})),
+        ("n2", NodeMessage(forward={"barriers": [5]})),
     ]
     assert (node.sent(), node.due_in_ms, node.sent(RESEND_MS)) == (expected, RESEND_MS, expected)
     node.commit(NOTE, c.Barrier(tokens=(5,)))
@@ -226,10 +230,10 @@ def test_other_messages_are_handed_on_once_and_their_queue_is_bounded(node, monk
     assert not node.replica.has_input
     node.receive(node_report={"feature_level": 4})
     for session in (b"x", b"y", b"z"):
-        node.receive(strangers={"session_ids": [session]})
+        node.receive(unknown_sessions={"session_ids": [session]})
     assert (node.replica.has_input, node.due_in_ms) == (True, 0)
     first, second = node.step(), node.step()
-    assert first.peer_messages == [("n2", Talk(node_report={"feature_level": 4}))]
+    assert first.peer_messages == [("n2", NodeMessage(node_report={"feature_level": 4}))]
     assert first.unknown_sessions == [b"x", b"y"]
     assert (second.peer_messages, second.unknown_sessions) == ([], [])
     assert node.replica.leader.context.levels.peer_levels == {"n2": 4}
@@ -371,13 +375,15 @@ def test_a_leader_returns_what_it_cannot_use_to_the_node_that_sent_it(node):
     effects = node.step()
     assert effects.failed == [("r", node.engine.refusal)]
     declined = {"request_id": "s", "error": "Conflict", "message": "no"}
-    assert effects.outbox == [("n3", Envelope(talk={"declined": declined}))]
+    assert effects.outbox == [("n3", Envelope(node_message={"declined": declined}))]
     node.replica.heartbeat(b"x", 1, NO_REPORT, ())
-    node.receive("n3", beats={"strange": [{"session_id": b"y"}]})
-    node.receive(strangers={"session_ids": [b"w"]})
+    node.receive("n3", beats={"by_session_id": [{"session_id": b"y"}]})
+    node.receive(unknown_sessions={"session_ids": [b"w"]})
     effects = node.step()
     assert effects.unknown_sessions == [b"w", b"x"]
-    assert effects.outbox == [("n3", Envelope(talk={"strangers": {"session_ids": [b"y"]}}))]
+    assert effects.outbox == [
+        ("n3", Envelope(node_message={"unknown_sessions": {"session_ids": [b"y"]}}))
+    ]
     assert node.sent() == []
 
 

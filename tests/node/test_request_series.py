@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.commands import Note
+from coord.core.commands import AddAuditEntry
 from coord.store.v1.peer_pb2 import Envelope
 from coord.wire.commands import encode_command
 from tests.support.node.replicas import Replicas
@@ -26,7 +26,7 @@ class Cluster(Replicas):
     def write(self, count, pause_ms=0):
         for _ in range(count):
             self.run(pause_ms)
-            outcome = self.submit(self.leader, Note(request_id=str(self.clock.ms)))
+            outcome = self.submit(self.leader, AddAuditEntry(request_id=str(self.clock.ms)))
         return outcome.index
 
     def expect_at_follower(self, index, within_ms):
@@ -109,7 +109,7 @@ def test_a_renewal_and_its_commit_reach_every_follower_at_once():
 def test_a_leader_whose_sync_stalls_sends_what_it_held_back():
     cluster = in_series()
     leader = cluster.leader
-    leader.replica.submit("stalls", encode_command(Note(request_id="stalls")))
+    leader.replica.submit("stalls", encode_command(AddAuditEntry(request_id="stalls")))
     [(peer, message)] = leader.replica.step().early
     leader.alive = False
     for to, envelope in [(peer, Envelope(raft=message)), *leader.replica.poll_sync()]:

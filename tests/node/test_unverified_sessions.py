@@ -55,7 +55,7 @@ def test_a_running_node_passes_on_the_identity_and_checks_taken():
             node = cluster.leader.coordinator
             node.attach(SESSION, Mock(), "other")
             node.heartbeat(SESSION, 1, NO_REPORT)
-            assert node._replica._heartbeats.take(0).strange[0].identity == "other"
+            assert node._replica._heartbeats.take(0).by_session_id[0].identity == "other"
 
             await node.submit(PutGroup(request_id="group", name="small", spec=GroupSpec()))
             opening = Opening(id=SESSION, group="small", member="a", identity="owner")

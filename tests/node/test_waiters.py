@@ -186,7 +186,7 @@ async def test_every_caller_that_still_waits_gets_the_outcome():
     node.waiters.outcomes |= {"r": [cancelled, done], "s": [rejected]}
     node.waiters.barriers |= {5: barrier, 6: other}
     for _ in range(2):
-        node.apply(c.Note(request_id="r"))
+        node.apply(c.AddAuditEntry(request_id="r"))
         node.apply(c.DeleteGroup(request_id="s", name="gone"))
         node.apply(c.Barrier(tokens=(4, 5)))
     assert (done.result(), barrier.result()) == (node.state.requests["r"], None)

@@ -95,7 +95,7 @@ async def test_a_rejection_from_the_log_names_its_index():
 async def test_a_forwarded_change_is_unknown_when_the_leader_is_lost():
     async with running() as cluster:
         follower = cluster.followers[0]
-        cluster.drops = lambda _, envelope: envelope.talk.HasField("answered")
+        cluster.drops = lambda _, envelope: envelope.node_message.HasField("answered")
         call = follower.admin.AddNode(ADD_NODE)
         await until(lambda: cluster.leader.state.roster.node("n4"))
         follower.coordinator.disconnected(cluster.leader.name)
@@ -110,17 +110,6 @@ async def test_a_forwarded_read_is_unavailable_when_the_leader_is_silent():
             await cluster.followers[0].server.dispatcher.dispatch(
                 "Explain", request, AdminCall(timeout_ms=10)
             )
-
-
-async def test_an_old_leaders_claim_that_nothing_changed_is_not_passed_on():
-    async def old_leader(*_):
-        raise Unavailable(OLD_NO_MAJORITY)
-
-    async with running() as cluster:
-        cluster.leader.coordinator.serve_calls(old_leader)
-        error = await error_from(cluster.followers[0].admin.AddNode(ADD_NODE))
-        assert isinstance(error, OutcomeUnknown)
-        assert "nothing was changed" not in error.message
 
 
 @pytest.mark.slow

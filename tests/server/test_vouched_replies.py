@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from coord.api.v1 import member_pb2 as pb
-from coord.core.commands import Note, PutGroup
+from coord.core.commands import AddAuditEntry, PutGroup
 from coord.core.state import GroupSpec
 from tests.support.node.loops import block_fsync, running
 from tests.support.waiting import until
@@ -36,7 +36,7 @@ async def test_a_vouched_reply_has_the_members_roles_but_never_a_released_slot()
             request = pb.HeartbeatRequest(released={"session_id": former, "slot_terms": released})
             await leader.members.Heartbeat(request)
             releases.append(block_fsync([leader, far])[1])
-            write = asyncio.create_task(leader.coordinator.submit(Note(request_id="sync")))
+            write = asyncio.create_task(leader.coordinator.submit(AddAuditEntry(request_id="sync")))
 
             outdated = beat(former, 2)
             reply = await beat(owner, 2)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.core.commands import Barrier, Command, Found, PutGroup, Renew, SetNodes
+from coord.core.commands import Barrier, Command, InitCluster, PutGroup, Renew, SetNodes
 from coord.core.ids import GroupName
 from coord.core.state import GroupSpec, Settings
 from coord.store.v1 import command_pb2
@@ -62,7 +62,7 @@ def test_every_command_survives_a_round_trip(kind: type[Command]) -> None:
         Renew(handles=(1, 2**62), sequences=(0, 2**64 - 1)),
         Barrier(),
         Barrier(tokens=(2**64 - 1, 0)),
-        Found(settings=Settings(drift_ppm=0, lease_default_ms=0)),
+        InitCluster(settings=Settings(drift_ppm=0, lease_default_ms=0)),
         PutGroup(request_id="", name=GroupName(""), spec=GroupSpec(slots=0)),
     ],
 )
@@ -92,7 +92,10 @@ def test_equal_commands_are_equal_bytes() -> None:
         (b"\xff\xff\xff", "not a command"),
         (b"\xfa\x7f\x02hi", "newer version"),
         (command_pb2.Command(renew={"handles": [1]}).SerializeToString(), "different numbers"),
-        (command_pb2.Command(found={"at_ms": 1}).SerializeToString(), "Found without settings"),
+        (
+            command_pb2.Command(init_cluster={"at_ms": 1}).SerializeToString(),
+            "InitCluster without settings",
+        ),
         (
             command_pb2.Command(transfer={"endings": [{"cause": 99}]}).SerializeToString(),
             "unknown enum value",

@@ -7,11 +7,11 @@ from collections.abc import Collection
 
 from coord.core import failsafe, schedule
 from coord.core.commands import (
+    AddAuditEntry,
     DeleteGroup,
     DropAppointment,
-    Found,
+    InitCluster,
     KeepAppointment,
-    Note,
     PutAppointment,
     PutGroup,
     RemoveMember,
@@ -31,7 +31,7 @@ from coord.core.state import DRILL, DRILLS_KEPT, Group, GroupSpec, Outcome, Paus
 GROUPS_MAX = 10_000
 
 
-def bootstrap(txn: Transaction, command: Found) -> Outcome:
+def bootstrap(txn: Transaction, command: InitCluster) -> Outcome:
     state = txn.state
     if not state.settings.cluster_id:
         state.settings = command.settings
@@ -327,7 +327,7 @@ def set_nodes(txn: Transaction, command: SetNodes) -> Outcome:
     return Outcome()
 
 
-def add_note(txn: Transaction, command: Note) -> Outcome:
+def add_audit_entry(txn: Transaction, command: AddAuditEntry) -> Outcome:
     txn.audit(command.actor, command.action, command.target, command.outcome)
     group = GroupName(command.target)
     if command.action == DRILL and group in txn.state.groups:

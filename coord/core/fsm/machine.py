@@ -23,6 +23,7 @@ from typing import Any
 
 from coord.core import receipts
 from coord.core.commands import (
+    AddAuditEntry,
     AdvanceRestart,
     AskRelease,
     Barrier,
@@ -38,9 +39,8 @@ from coord.core.commands import (
     EndQuiet,
     EndRouterWait,
     EndWait,
-    Found,
+    InitCluster,
     KeepAppointment,
-    Note,
     Open,
     Progress,
     PutAppointment,
@@ -55,9 +55,9 @@ from coord.core.commands import (
     ReportStopped,
     SetAddresses,
     SetDrain,
-    SetHeirs,
     SetNodes,
     SetPause,
+    SetPromotable,
     Transfer,
 )
 from coord.core.events import Answered, Event, NodesChanged, Passed, Refused, Renewed
@@ -124,7 +124,7 @@ def _apply_once(state: State, index: LogIndex, command: Command) -> list[Event]:
         receipts.add_mark(state, request_id, txn.at_ms)
     if request_id:
         # Lineage writes are frequent and idempotent: they must not evict other requests' outcomes.
-        if not (isinstance(command, SetHeirs) and command.lineage):
+        if not (isinstance(command, SetPromotable) and command.lineage):
             state.requests[request_id] = outcome
         while len(state.requests) > REQUESTS_KEPT:
             del state.requests[next(iter(state.requests))]
@@ -193,20 +193,20 @@ def _raise_level(txn: Transaction, command: RaiseLevel) -> Outcome:
 
 
 _HANDLERS: dict[type, Callable[[Transaction, Any], Outcome]] = {
-    Found: admin.bootstrap,
+    InitCluster: admin.bootstrap,
     Open: locks.open_any_session,
     Claim: claims.claim,
     EndMinHold: locks.end_min_hold,
     Transfer: transfers.transfer,
     AskRelease: transfers.ask_release,
-    SetHeirs: transfers.set_heirs,
+    SetPromotable: transfers.set_promotable,
     Refuse: _refuse,
     PutGroup: admin.put_group,
     DeleteGroup: admin.delete_group,
     SetPause: admin.set_pause,
     SetDrain: admin.set_drain,
     RemoveMember: admin.remove_member,
-    Note: admin.add_note,
+    AddAuditEntry: admin.add_audit_entry,
     PutAppointment: admin.put_appointment,
     KeepAppointment: admin.advance_appointment,
     DropAppointment: admin.drop_appointment,

@@ -7,7 +7,15 @@ from collections import Counter
 from collections.abc import Iterable
 
 from coord.core import failsafe
-from coord.core.commands import AskedRelease, AskRelease, Grant, Open, Reasoning, SetHeirs, Transfer
+from coord.core.commands import (
+    AskedRelease,
+    AskRelease,
+    Grant,
+    Open,
+    Reasoning,
+    SetPromotable,
+    Transfer,
+)
 from coord.core.events import ReleaseAsked
 from coord.core.fsm.transaction import Transaction, rejected
 from coord.core.ids import NO_SESSION, GroupName, Handle, SlotIndex, Term
@@ -237,7 +245,7 @@ def may_lack_data(state: State, session: Session) -> bool:
     return bool(heirs) and session.member not in heirs
 
 
-def set_heirs(txn: Transaction, command: SetHeirs) -> Outcome:
+def set_promotable(txn: Transaction, command: SetPromotable) -> Outcome:
     slot, group = txn.slot(command.group, command.slot), txn.state.groups.get(command.group)
     if group is None or slot is None or slot.owner == NO_SESSION or slot.term != command.term:
         return rejected(

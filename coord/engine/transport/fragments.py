@@ -16,7 +16,7 @@ BULK_BYTES = 1024
 
 
 def is_bulk(envelope: peer_pb2.Envelope, size: int) -> bool:
-    return size > BULK_BYTES and envelope.talk.WhichOneof("kind") in BULK_KINDS
+    return size > BULK_BYTES and envelope.node_message.WhichOneof("kind") in BULK_KINDS
 
 
 class FragmentSender:

@@ -1,7 +1,7 @@
 """Founds the cluster, creates the groups of `cluster.toml`, and raises the feature level."""
 
 from coord.core.commands import (
-    Found,
+    InitCluster,
     RaiseLevel,
 )
 from coord.core.ids import (
@@ -76,7 +76,7 @@ class Bootstrap:
         """The configured groups that were still to be created at the last `propose_due`, and the
         feature level that each needs."""
         self._groups_proposed: tuple[Group, ...] = ()
-        """The groups in the latest `Found`. One with other groups need not wait for `retry`."""
+        """The groups in the latest `InitCluster`. One with others need not wait for `retry`."""
         self.retry = Retry()
 
     def has_ready_group(self, state: State) -> bool:
@@ -103,7 +103,7 @@ class Bootstrap:
         if ready or not state.settings.cluster_id:
             if ready != self._groups_proposed:
                 self._groups_proposed, self.retry = ready, Retry()
-            command = Found(settings=settings, groups=ready, at_ms=self._clock.now_ms())
+            command = InitCluster(settings=settings, groups=ready, at_ms=self._clock.now_ms())
             self.retry.propose(self._proposer, command, now_ms)
             return True
         if new and not state.sessions and now_ms < deadline_ms:

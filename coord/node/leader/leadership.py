@@ -245,7 +245,7 @@ class Leadership:
         """Fast path for plain heartbeats. False: use `add_heartbeats` in the next step."""
         if (
             self.phase is not LeaderPhase.ACTIVE
-            or heartbeats.strange
+            or heartbeats.by_session_id
             or heartbeats.reports
             or heartbeats.taken
         ):
@@ -263,7 +263,7 @@ class Leadership:
             self._add_early(origin, heartbeats, since_ms)
             return
         self._batch.add(heartbeats.handles, heartbeats.sequences, since_ms)
-        for heartbeat in heartbeats.strange:
+        for heartbeat in heartbeats.by_session_id:
             handle = state.handles.get(SessionId(heartbeat.session_id))
             if handle is not None:
                 if heartbeat.identity in ("", state.sessions[handle].identity):
@@ -286,7 +286,7 @@ class Leadership:
         handles = sequences.keys() & {taken.handle for taken in heartbeats.taken}
         kept = {handle: sequences.pop(handle) for handle in sorted(handles)}
         self._batch.add(sequences.keys(), sequences.values(), since_ms)
-        if heartbeats.strange or heartbeats.reports or heartbeats.taken:
+        if heartbeats.by_session_id or heartbeats.reports or heartbeats.taken:
             heartbeats.handles[:], heartbeats.sequences[:] = list(kept), list(kept.values())
             self._early.append((origin, heartbeats))
 

@@ -52,7 +52,7 @@ class MemberReports:
         self._target_until_ms.pop(session, None)
 
     def record_diagnostics(
-        self, handle: Handle, group: str, message: peer_pb2.Report | peer_pb2.StrangeBeat
+        self, handle: Handle, group: str, message: peer_pb2.Report | peer_pb2.BeatBySessionId
     ) -> None:
         known = self._diagnostics.get(handle)
         if message.HasField("diagnostics") and (known is None or known[0] <= message.sequence):

@@ -62,7 +62,7 @@ class Exchange:
         """Gets the heartbeats of this node's members for which a majority has vouched."""
         self.on_vouched: Callable[[Sequence[Handle]], None] = lambda handles: None
         """Gets the sessions for which this node has vouched."""
-        self.outbox: list[tuple[NodeName, peer_pb2.Talk]] = []
+        self.outbox: list[tuple[NodeName, peer_pb2.NodeMessage]] = []
         """Messages to send without a sync."""
         self.disks = SlowDisks(name, engine.poll_ms)
         self.reports = KeptReports()
@@ -118,14 +118,14 @@ class Exchange:
 
     def receive(
         self, state: State, peer: NodeName, message: peer_pb2.Vouching
-    ) -> peer_pb2.Talk | None:
+    ) -> peer_pb2.NodeMessage | None:
         """Handles a message; returns any answer."""
         match message.WhichOneof("kind"):
             case "disk":
                 self.disks.on_notice(peer, message.disk, self.now_ms())
             case "ask_vouch" if handles := self._vouch(state, message.ask_vouch):
                 answer = peer_pb2.Vouched(poll=message.ask_vouch.poll, handles=handles)
-                return peer_pb2.Talk(vouching=peer_pb2.Vouching(vouched=answer))
+                return peer_pb2.NodeMessage(vouching=peer_pb2.Vouching(vouched=answer))
             case "vouched":
                 self._count(peer, message.vouched.poll, list(map(Handle, message.vouched.handles)))
             case "ask_consent":
@@ -268,7 +268,7 @@ class Exchange:
             self._send(peer_pb2.Vouching(ask_consent=message), self._voters.names)
         return {handle for handle, _ in agreed}
 
-    def _consent(self, state: State, asked: peer_pb2.Expiries) -> peer_pb2.Talk | None:
+    def _consent(self, state: State, asked: peer_pb2.Expiries) -> peer_pb2.NodeMessage | None:
         if not self._votes_among(asked.voters):
             return None
         now_ms = self.now_ms()
@@ -276,7 +276,9 @@ class Exchange:
         if not agreed:
             return None
         reports = self.reports.latest(handle for handle, _ in agreed)
-        return peer_pb2.Talk(consent=peer_pb2.Consent(expiries=self._encode(agreed), kept=reports))
+        return peer_pb2.NodeMessage(
+            consent=peer_pb2.Consent(expiries=self._encode(agreed), kept=reports)
+        )
 
     def count_consent(self, peer: NodeName, expiries: peer_pb2.Expiries) -> None:
         self._consents.count(peer, expiries.voters, _decode(expiries))
@@ -291,8 +293,8 @@ class Exchange:
         return self._is_voter and voters_id == self._voters.id
 
     def _send(self, message: peer_pb2.Vouching, nodes: Container[NodeName]) -> None:
-        talk = peer_pb2.Talk(vouching=message)
-        self.outbox += [(peer, talk) for peer in self._others if peer in nodes]
+        node_message = peer_pb2.NodeMessage(vouching=message)
+        self.outbox += [(peer, node_message) for peer in self._others if peer in nodes]
 
     def awaited_disks(self) -> tuple[NodeName, ...]:
         now_ms = self.now_ms()

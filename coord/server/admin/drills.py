@@ -7,7 +7,7 @@ from itertools import chain
 from typing import Final
 
 from coord.api.v1 import admin_pb2
-from coord.core.commands import Note
+from coord.core.commands import AddAuditEntry
 from coord.core.events import Event, Moved, TakenOver
 from coord.core.ids import NO_SESSION, GroupName, SlotIndex
 from coord.core.planning import requests
@@ -168,7 +168,7 @@ class Drills:
         """Commits the request id first, so that any later leader knows of the drill."""
         primary = self.check(group, kind)
         await self._coordinator.submit(
-            Note(
+            AddAuditEntry(
                 request_id=request_id,
                 actor=actor,
                 action=DRILL_STARTED,
@@ -255,7 +255,7 @@ class Drills:
 
     async def _record(self, drill: admin_pb2.Drill, request_id: str) -> None:
         await self._coordinator.submit(
-            Note(
+            AddAuditEntry(
                 request_id=request_id,
                 actor=drill.actor,
                 action=DRILL,

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from coord.api.v1 import admin_pb2
 from coord.core.commands import (
+    AddAuditEntry,
     DeleteGroup,
     EndWait,
-    Note,
     PutGroup,
     RemoveMember,
     SetDrain,
@@ -416,7 +416,7 @@ class Operations:
             raise NotFound(
                 f"there is no node '{request.to[:100]}' (nodes: {', '.join(sorted(nodes))})"
             )
-        command = Note(
+        command = AddAuditEntry(
             action="transfer leadership",
             target=request.to or "any node",
             outcome="asked",

@@ -31,7 +31,7 @@ from coord.server.admin.restart_plan import ONLY_STANDBY, GroupSurvey, Obstacle
 from coord.server.admin.switchover import run_switchover
 from coord.system.timeouts import scaled
 
-log = logging.getLogger("coord.server.keeper")
+log = logging.getLogger(__name__)
 
 POLL_S: Final = 0.1
 SETTLE_MS: Final = 2_500

@@ -23,7 +23,7 @@ from coord.server.admin.restart_runner import RestartRunner
 from coord.server.admin.switchover import run_switchover
 from coord.system.polling import pause
 
-log = logging.getLogger("coord.server.keeper")  # Log filters rely on this name.
+log = logging.getLogger(__name__)
 
 POLL_INTERVAL_S: Final = 1.0
 CONCURRENT_MAX: Final = 16

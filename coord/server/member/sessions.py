@@ -18,7 +18,7 @@ from coord.core.commands import (
     EndPreparation,
     Open,
     Release,
-    SetHeirs,
+    SetPromotable,
     Transfer,
 )
 from coord.core.failsafe import STOPPED_KEPT
@@ -352,7 +352,7 @@ class SessionCommands:
                 confirmed=request.lineage.confirmed,
                 settled=tuple(request.lineage.settled),
             )
-            command = SetHeirs(
+            command = SetPromotable(
                 request_id=f"heirs/{name}/{request.request_id or self._rng.token(12).hex()}",
                 group=name,
                 slot=SlotIndex(request.slot_term.slot),
@@ -362,7 +362,7 @@ class SessionCommands:
                 lineage=lineage if self.records_lineage and request.HasField("lineage") else None,
                 replaces_data=request.replaces_data if self.records_lineage else "",
             )
-            await self._set_heirs(command, request.session_id)
+            await self._set_promotable(command, request.session_id)
         else:
             await self._coordinator.read_barrier()
         group = self._coordinator.state.groups.get(name)
@@ -370,7 +370,7 @@ class SessionCommands:
             raise NotFound(f"there is no group '{request.group[:100]}'")
         return group
 
-    async def _set_heirs(self, command: SetHeirs, session: bytes) -> None:
+    async def _set_promotable(self, command: SetPromotable, session: bytes) -> None:
         """A term has only ever one owner, so this check still holds when the command is applied. A
         term without an owner is never submitted: it could be granted meanwhile."""
         if self._find_owner(command) is None:
@@ -399,7 +399,7 @@ class SessionCommands:
                 f"were not recorded; retry with a new request id"
             )
 
-    def _find_owner(self, command: SetHeirs) -> Session | None:
+    def _find_owner(self, command: SetPromotable) -> Session | None:
         state = self._coordinator.state
         group = state.groups.get(command.group)
         if group is None or command.slot >= len(group.slots):

@@ -26,7 +26,7 @@ from coord.system.polling import pause
 from coord.system.shortage import Attempt
 from coord.system.timeouts import scaled
 
-log = logging.getLogger("coord.server.prober")
+log = logging.getLogger(__name__)
 
 POLL_INTERVAL_S: Final = 0.25
 IDLE_INTERVAL_S: Final = 1.0

@@ -46,7 +46,7 @@ from coord.server.rpc.transport import Handler
 from coord.server.rpc.validation import is_change, parse, validate_request
 from coord.wire.identity import check_named, foreign_error, receipt_in
 
-log = logging.getLogger("coord.server.gate")  # Log filters rely on this name.
+log = logging.getLogger(__name__)
 
 REQUEST_TIMEOUT_S: Final = 10.0
 """From a call's headers to the end of its request, and between reflection requests."""

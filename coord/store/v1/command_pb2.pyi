@@ -7,8 +7,8 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Command(_message.Message):
-    __slots__ = ("found", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "note", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_heirs", "set_nodes", "raise_level", "configure", "report_failsafe", "end_failsafe_wait", "report_stopped", "end_wait", "report_router", "end_router_wait", "end_preparation", "report_loss", "advance_restart", "check_receipt", "end_min_hold", "set_addresses", "claim")
-    FOUND_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("init_cluster", "barrier", "open", "renew", "transfer", "ask_release", "refuse", "put_group", "delete_group", "set_pause", "set_drain", "remove_member", "add_audit_entry", "put_appointment", "keep_appointment", "drop_appointment", "end_quiet", "set_promotable", "set_nodes", "raise_level", "configure", "report_failsafe", "end_failsafe_wait", "report_stopped", "end_wait", "report_router", "end_router_wait", "end_preparation", "report_loss", "advance_restart", "check_receipt", "end_min_hold", "set_addresses", "claim")
+    INIT_CLUSTER_FIELD_NUMBER: _ClassVar[int]
     BARRIER_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
     RENEW_FIELD_NUMBER: _ClassVar[int]
@@ -20,12 +20,12 @@ class Command(_message.Message):
     SET_PAUSE_FIELD_NUMBER: _ClassVar[int]
     SET_DRAIN_FIELD_NUMBER: _ClassVar[int]
     REMOVE_MEMBER_FIELD_NUMBER: _ClassVar[int]
-    NOTE_FIELD_NUMBER: _ClassVar[int]
+    ADD_AUDIT_ENTRY_FIELD_NUMBER: _ClassVar[int]
     PUT_APPOINTMENT_FIELD_NUMBER: _ClassVar[int]
     KEEP_APPOINTMENT_FIELD_NUMBER: _ClassVar[int]
     DROP_APPOINTMENT_FIELD_NUMBER: _ClassVar[int]
     END_QUIET_FIELD_NUMBER: _ClassVar[int]
-    SET_HEIRS_FIELD_NUMBER: _ClassVar[int]
+    SET_PROMOTABLE_FIELD_NUMBER: _ClassVar[int]
     SET_NODES_FIELD_NUMBER: _ClassVar[int]
     RAISE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     CONFIGURE_FIELD_NUMBER: _ClassVar[int]
@@ -42,7 +42,7 @@ class Command(_message.Message):
     END_MIN_HOLD_FIELD_NUMBER: _ClassVar[int]
     SET_ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     CLAIM_FIELD_NUMBER: _ClassVar[int]
-    found: Found
+    init_cluster: InitCluster
     barrier: Barrier
     open: Open
     renew: Renew
@@ -54,12 +54,12 @@ class Command(_message.Message):
     set_pause: SetPause
     set_drain: SetDrain
     remove_member: RemoveMember
-    note: Note
+    add_audit_entry: AddAuditEntry
     put_appointment: PutAppointment
     keep_appointment: KeepAppointment
     drop_appointment: DropAppointment
     end_quiet: EndQuiet
-    set_heirs: SetHeirs
+    set_promotable: SetPromotable
     set_nodes: SetNodes
     raise_level: RaiseLevel
     configure: Configure
@@ -76,7 +76,7 @@ class Command(_message.Message):
     end_min_hold: EndMinHold
     set_addresses: SetAddresses
     claim: Claim
-    def __init__(self, found: _Optional[_Union[Found, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., note: _Optional[_Union[Note, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_heirs: _Optional[_Union[SetHeirs, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ..., report_stopped: _Optional[_Union[ReportStopped, _Mapping]] = ..., end_wait: _Optional[_Union[EndWait, _Mapping]] = ..., report_router: _Optional[_Union[ReportRouter, _Mapping]] = ..., end_router_wait: _Optional[_Union[EndRouterWait, _Mapping]] = ..., end_preparation: _Optional[_Union[EndPreparation, _Mapping]] = ..., report_loss: _Optional[_Union[ReportLoss, _Mapping]] = ..., advance_restart: _Optional[_Union[AdvanceRestart, _Mapping]] = ..., check_receipt: _Optional[_Union[CheckReceipt, _Mapping]] = ..., end_min_hold: _Optional[_Union[EndMinHold, _Mapping]] = ..., set_addresses: _Optional[_Union[SetAddresses, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ...) -> None: ...
+    def __init__(self, init_cluster: _Optional[_Union[InitCluster, _Mapping]] = ..., barrier: _Optional[_Union[Barrier, _Mapping]] = ..., open: _Optional[_Union[Open, _Mapping]] = ..., renew: _Optional[_Union[Renew, _Mapping]] = ..., transfer: _Optional[_Union[Transfer, _Mapping]] = ..., ask_release: _Optional[_Union[AskRelease, _Mapping]] = ..., refuse: _Optional[_Union[Refuse, _Mapping]] = ..., put_group: _Optional[_Union[PutGroup, _Mapping]] = ..., delete_group: _Optional[_Union[DeleteGroup, _Mapping]] = ..., set_pause: _Optional[_Union[SetPause, _Mapping]] = ..., set_drain: _Optional[_Union[SetDrain, _Mapping]] = ..., remove_member: _Optional[_Union[RemoveMember, _Mapping]] = ..., add_audit_entry: _Optional[_Union[AddAuditEntry, _Mapping]] = ..., put_appointment: _Optional[_Union[PutAppointment, _Mapping]] = ..., keep_appointment: _Optional[_Union[KeepAppointment, _Mapping]] = ..., drop_appointment: _Optional[_Union[DropAppointment, _Mapping]] = ..., end_quiet: _Optional[_Union[EndQuiet, _Mapping]] = ..., set_promotable: _Optional[_Union[SetPromotable, _Mapping]] = ..., set_nodes: _Optional[_Union[SetNodes, _Mapping]] = ..., raise_level: _Optional[_Union[RaiseLevel, _Mapping]] = ..., configure: _Optional[_Union[Configure, _Mapping]] = ..., report_failsafe: _Optional[_Union[ReportFailsafe, _Mapping]] = ..., end_failsafe_wait: _Optional[_Union[EndFailsafeWait, _Mapping]] = ..., report_stopped: _Optional[_Union[ReportStopped, _Mapping]] = ..., end_wait: _Optional[_Union[EndWait, _Mapping]] = ..., report_router: _Optional[_Union[ReportRouter, _Mapping]] = ..., end_router_wait: _Optional[_Union[EndRouterWait, _Mapping]] = ..., end_preparation: _Optional[_Union[EndPreparation, _Mapping]] = ..., report_loss: _Optional[_Union[ReportLoss, _Mapping]] = ..., advance_restart: _Optional[_Union[AdvanceRestart, _Mapping]] = ..., check_receipt: _Optional[_Union[CheckReceipt, _Mapping]] = ..., end_min_hold: _Optional[_Union[EndMinHold, _Mapping]] = ..., set_addresses: _Optional[_Union[SetAddresses, _Mapping]] = ..., claim: _Optional[_Union[Claim, _Mapping]] = ...) -> None: ...
 
 class RaiseLevel(_message.Message):
     __slots__ = ("level", "cluster_uid", "receipt_key")
@@ -116,7 +116,7 @@ class Claim(_message.Message):
     at_ms: int
     def __init__(self, request_id: _Optional[str] = ..., alias: _Optional[bytes] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
-class Found(_message.Message):
+class InitCluster(_message.Message):
     __slots__ = ("settings", "at_ms", "groups")
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     AT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -126,7 +126,7 @@ class Found(_message.Message):
     groups: _containers.RepeatedCompositeFieldContainer[_record_pb2.Group]
     def __init__(self, settings: _Optional[_Union[_record_pb2.Settings, _Mapping]] = ..., at_ms: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[_record_pb2.Group, _Mapping]]] = ...) -> None: ...
 
-class Note(_message.Message):
+class AddAuditEntry(_message.Message):
     __slots__ = ("request_id", "actor", "action", "target", "outcome", "at_ms")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ACTOR_FIELD_NUMBER: _ClassVar[int]
@@ -414,7 +414,7 @@ class RemoveMember(_message.Message):
     at_ms: int
     def __init__(self, request_id: _Optional[str] = ..., group: _Optional[str] = ..., member: _Optional[str] = ..., actor: _Optional[str] = ..., at_ms: _Optional[int] = ...) -> None: ...
 
-class SetHeirs(_message.Message):
+class SetPromotable(_message.Message):
     __slots__ = ("request_id", "group", "slot", "term", "data", "heirs", "lineage", "replaces_data")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]

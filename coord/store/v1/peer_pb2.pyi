@@ -6,20 +6,20 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Envelope(_message.Message):
-    __slots__ = ("hello", "refusal", "raft", "talk", "fragment", "fragment_received")
+    __slots__ = ("hello", "refusal", "raft", "node_message", "fragment", "fragment_received")
     HELLO_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     RAFT_FIELD_NUMBER: _ClassVar[int]
-    TALK_FIELD_NUMBER: _ClassVar[int]
+    NODE_MESSAGE_FIELD_NUMBER: _ClassVar[int]
     FRAGMENT_FIELD_NUMBER: _ClassVar[int]
     FRAGMENT_RECEIVED_FIELD_NUMBER: _ClassVar[int]
     hello: Hello
     refusal: Refusal
     raft: Raft
-    talk: Talk
+    node_message: NodeMessage
     fragment: Fragment
     fragment_received: bool
-    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., raft: _Optional[_Union[Raft, _Mapping]] = ..., talk: _Optional[_Union[Talk, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_received: bool = ...) -> None: ...
+    def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., refusal: _Optional[_Union[Refusal, _Mapping]] = ..., raft: _Optional[_Union[Raft, _Mapping]] = ..., node_message: _Optional[_Union[NodeMessage, _Mapping]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., fragment_received: bool = ...) -> None: ...
 
 class Fragment(_message.Message):
     __slots__ = ("data", "last")
@@ -211,12 +211,12 @@ class SnapshotChunk(_message.Message):
     acked_index: int
     def __init__(self, last_index: _Optional[int] = ..., last_term: _Optional[int] = ..., previous_index: _Optional[int] = ..., previous_term: _Optional[int] = ..., last_command: _Optional[bytes] = ..., offset: _Optional[int] = ..., total_bytes: _Optional[int] = ..., data: _Optional[bytes] = ..., digest: _Optional[bytes] = ..., sequence: _Optional[int] = ..., nodes: _Optional[bytes] = ..., acked_index: _Optional[int] = ...) -> None: ...
 
-class Talk(_message.Message):
-    __slots__ = ("beats", "forward", "declined", "strangers", "ask_held", "held", "call", "answered", "node_report", "drill", "waiting", "vouching", "consent", "confirmed")
+class NodeMessage(_message.Message):
+    __slots__ = ("beats", "forward", "declined", "unknown_sessions", "ask_held", "held", "call", "answered", "node_report", "drill", "waiting", "vouching", "consent", "confirmed")
     BEATS_FIELD_NUMBER: _ClassVar[int]
     FORWARD_FIELD_NUMBER: _ClassVar[int]
     DECLINED_FIELD_NUMBER: _ClassVar[int]
-    STRANGERS_FIELD_NUMBER: _ClassVar[int]
+    UNKNOWN_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     ASK_HELD_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
@@ -230,7 +230,7 @@ class Talk(_message.Message):
     beats: Beats
     forward: Forward
     declined: Declined
-    strangers: Strangers
+    unknown_sessions: UnknownSessions
     ask_held: AskHeld
     held: Held
     call: Call
@@ -241,7 +241,7 @@ class Talk(_message.Message):
     vouching: Vouching
     consent: Consent
     confirmed: Confirmed
-    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., strangers: _Optional[_Union[Strangers, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ..., vouching: _Optional[_Union[Vouching, _Mapping]] = ..., consent: _Optional[_Union[Consent, _Mapping]] = ..., confirmed: _Optional[_Union[Confirmed, _Mapping]] = ...) -> None: ...
+    def __init__(self, beats: _Optional[_Union[Beats, _Mapping]] = ..., forward: _Optional[_Union[Forward, _Mapping]] = ..., declined: _Optional[_Union[Declined, _Mapping]] = ..., unknown_sessions: _Optional[_Union[UnknownSessions, _Mapping]] = ..., ask_held: _Optional[_Union[AskHeld, _Mapping]] = ..., held: _Optional[_Union[Held, _Mapping]] = ..., call: _Optional[_Union[Call, _Mapping]] = ..., answered: _Optional[_Union[Answered, _Mapping]] = ..., node_report: _Optional[_Union[NodeReport, _Mapping]] = ..., drill: _Optional[_Union[Drill, _Mapping]] = ..., waiting: _Optional[_Union[NodeReport, _Mapping]] = ..., vouching: _Optional[_Union[Vouching, _Mapping]] = ..., consent: _Optional[_Union[Consent, _Mapping]] = ..., confirmed: _Optional[_Union[Confirmed, _Mapping]] = ...) -> None: ...
 
 class Vouching(_message.Message):
     __slots__ = ("disk", "ask_vouch", "vouched", "ask_consent")
@@ -377,7 +377,7 @@ class Replication(_message.Message):
     can_sync: bool
     def __init__(self, state: _Optional[int] = ..., sync: _Optional[int] = ..., timeline: _Optional[int] = ..., lag: _Optional[int] = ..., lag_ms: _Optional[int] = ..., detail: _Optional[str] = ..., can_sync: bool = ...) -> None: ...
 
-class StrangeBeat(_message.Message):
+class BeatBySessionId(_message.Message):
     __slots__ = ("session_id", "sequence", "identity", "diagnostics")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
@@ -408,22 +408,22 @@ class TakenSlot(_message.Message):
     def __init__(self, handle: _Optional[int] = ..., slot: _Optional[int] = ..., term: _Optional[int] = ...) -> None: ...
 
 class Beats(_message.Message):
-    __slots__ = ("handles", "sequences", "strange", "reports", "taken", "waited_ms", "kept")
+    __slots__ = ("handles", "sequences", "by_session_id", "reports", "taken", "waited_ms", "kept")
     HANDLES_FIELD_NUMBER: _ClassVar[int]
     SEQUENCES_FIELD_NUMBER: _ClassVar[int]
-    STRANGE_FIELD_NUMBER: _ClassVar[int]
+    BY_SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     REPORTS_FIELD_NUMBER: _ClassVar[int]
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     WAITED_MS_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
     handles: _containers.RepeatedScalarFieldContainer[int]
     sequences: _containers.RepeatedScalarFieldContainer[int]
-    strange: _containers.RepeatedCompositeFieldContainer[StrangeBeat]
+    by_session_id: _containers.RepeatedCompositeFieldContainer[BeatBySessionId]
     reports: _containers.RepeatedCompositeFieldContainer[Reported]
     taken: _containers.RepeatedCompositeFieldContainer[TakenSlot]
     waited_ms: int
     kept: bool
-    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., strange: _Optional[_Iterable[_Union[StrangeBeat, _Mapping]]] = ..., reports: _Optional[_Iterable[_Union[Reported, _Mapping]]] = ..., taken: _Optional[_Iterable[_Union[TakenSlot, _Mapping]]] = ..., waited_ms: _Optional[int] = ..., kept: bool = ...) -> None: ...
+    def __init__(self, handles: _Optional[_Iterable[int]] = ..., sequences: _Optional[_Iterable[int]] = ..., by_session_id: _Optional[_Iterable[_Union[BeatBySessionId, _Mapping]]] = ..., reports: _Optional[_Iterable[_Union[Reported, _Mapping]]] = ..., taken: _Optional[_Iterable[_Union[TakenSlot, _Mapping]]] = ..., waited_ms: _Optional[int] = ..., kept: bool = ...) -> None: ...
 
 class Forward(_message.Message):
     __slots__ = ("request_id", "command", "barriers")
@@ -453,7 +453,7 @@ class Declined(_message.Message):
     message: str
     def __init__(self, request_id: _Optional[str] = ..., error: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
-class Strangers(_message.Message):
+class UnknownSessions(_message.Message):
     __slots__ = ("session_ids",)
     SESSION_IDS_FIELD_NUMBER: _ClassVar[int]
     session_ids: _containers.RepeatedScalarFieldContainer[bytes]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.commands import Found, PutGroup, RaiseLevel
+from coord.core.commands import InitCluster, PutGroup, RaiseLevel
 from coord.core.fsm.admin import spec_from_file
 from coord.core.fsm.restore import restore_state
 from coord.core.levels import CONFIGURE_LEVEL
@@ -76,7 +76,9 @@ def test_nothing_new_is_recorded_below_the_feature_level():
 
 def test_values_from_the_file_are_remembered_across_group_set():
     cluster, spec = Harness(), GroupSpec(hold_ms=5)
-    cluster.apply(Found(settings=cluster.state.settings, groups=(Group(name="g", spec=spec),)))
+    cluster.apply(
+        InitCluster(settings=cluster.state.settings, groups=(Group(name="g", spec=spec),))
+    )
     cluster.apply(RaiseLevel(level=CONFIGURE_LEVEL))
     cluster.apply(PutGroup(request_id="r", name="g", spec=replace(spec, max_lag=1), generation=1))
     assert spec_from_file(cluster.state.groups["g"], cluster.state.seeded) == spec

@@ -17,16 +17,18 @@ from tests.support.releases.recordings import RELEASES
 
 pytestmark = pytest.mark.slow
 
-START = {"found": 2, "raise_level": 3, "put_group": 2}
+START = {"init_cluster": 2, "raise_level": 3, "put_group": 2}
 MIXES = {
-    "handovers": {"open": 6, "transfer": 8, "ask_release": 8, "renew": 2, "set_heirs": 3}
+    "handovers": {"open": 6, "transfer": 8, "ask_release": 8, "renew": 2, "set_promotable": 3}
     | {"set_drain": 2, "put_group": 1, "refuse": 0.5, "remove_member": 0.5, "close": 1},
     "failsafe": {"open": 5, "transfer": 7, "report_failsafe": 12, "put_group": 2, "close": 1}
     | {"end_failsafe_wait": 0.5, "remove_member": 0.5, "ask_release": 1, "configure": 0.5}
     | {"delete_group": 0.1},
     "administration": {"open": 2, "transfer": 2, "close": 3, "put_group": 5, "configure": 5}
     | {"put_appointment": 2, "keep_appointment": 4, "drop_appointment": 1, "delete_group": 1}
-    | dict.fromkeys(["found", "raise_level", "set_pause", "set_drain", "note", "set_nodes"], 1),
+    | dict.fromkeys(
+        ["init_cluster", "raise_level", "set_pause", "set_drain", "add_audit_entry", "set_nodes"], 1
+    ),
 }
 SMALL_LIMITS = {
     "coord.core.fsm.admin.GROUPS_MAX": 2,
@@ -88,7 +90,7 @@ def test_random_logs_have_the_same_effect_in_an_earlier_release(release, mix, tm
     for seed, level in enumerate(levels + [release.level] * 6):
         log, limits = RandomLog(seed, level, mix == "failsafe"), {} if seed % 3 else SMALL_LIMITS
         with limited(limits):
-            log.extend({"found": 1}, 1)
+            log.extend({"init_cluster": 1}, 1)
             log.extend(START, 8)
             log.extend(MIXES[mix], 151)
         logs.append(log.commands)

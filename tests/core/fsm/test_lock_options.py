@@ -141,7 +141,7 @@ def test_creating_the_group_keeps_its_holder_and_makes_it_permanent(way, spec):
     wanted = (c.ConfiguredGroup(name=name, spec=spec, from_file=spec),)
     commands = {
         "command": put,
-        "start": c.Found(settings=settings, groups=(Group(name=name, spec=spec),)),
+        "start": c.InitCluster(settings=settings, groups=(Group(name=name, spec=spec),)),
         "apply": c.Configure(request_id="c", settings=settings, previous=settings, groups=wanted),
     }
     cluster.apply(commands[way])

@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from coord.core.commands import (
+    AddAuditEntry,
     AskedRelease,
     AskRelease,
     Barrier,
     DeleteGroup,
     Ending,
-    Found,
     Grant,
-    Note,
+    InitCluster,
     PutGroup,
     Refuse,
     Release,
@@ -240,7 +240,7 @@ def test_the_same_request_has_one_effect_and_one_answer(cluster):
 @pytest.mark.slow
 def test_remembered_requests_are_bounded(cluster):
     for number in range(REQUESTS_KEPT + 10):
-        apply(cluster.state, LogIndex(number + 100), Note(request_id=f"r{number}"))
+        apply(cluster.state, LogIndex(number + 100), AddAuditEntry(request_id=f"r{number}"))
     assert len(cluster.state.requests) == REQUESTS_KEPT
     assert "r0" not in cluster.state.requests
 
@@ -285,11 +285,11 @@ def test_an_objective_below_the_lease_is_rejected(cluster):
 
 def test_configured_groups_are_made_once_and_stay_deleted(cluster):
     group = Group(name=GroupName("orders"))
-    cluster.apply(Found(settings=Settings(cluster_id="other"), groups=(group,)))
+    cluster.apply(InitCluster(settings=Settings(cluster_id="other"), groups=(group,)))
     assert GroupName("orders") in cluster.state.groups
     assert cluster.state.settings.cluster_id == "c", "the first settings are kept"
     cluster.apply(DeleteGroup(request_id="d", name=GroupName("orders")))
-    cluster.apply(Found(settings=Settings(), groups=(group,)))
+    cluster.apply(InitCluster(settings=Settings(), groups=(group,)))
     assert GroupName("orders") not in cluster.state.groups
 
 

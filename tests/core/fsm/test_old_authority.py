@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.commands import DeleteGroup, Found, RaiseLevel
+from coord.core.commands import DeleteGroup, InitCluster, RaiseLevel
 from coord.core.fsm.old_authority import judge
 from coord.core.fsm.restore import restore_state
 from coord.core.identity import ANCESTORS_KEPT
@@ -51,7 +51,7 @@ def test_the_wait_for_a_group_that_nobody_creates_ends_too():
 def test_a_group_that_the_file_creates_takes_over_the_wait():
     group = payments(failsafe_ms=10_000)
     cluster = started(restore_state(cluster_id="new", epoch=1, **SOURCES["file only"](group)))
-    cluster.apply(Found(settings=SETTINGS, groups=(group,)))
+    cluster.apply(InitCluster(settings=SETTINGS, groups=(group,)))
     assert former_term(cluster)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from coord.core import invariants
 from coord.core.audit import find_broken_link
-from coord.core.commands import EndQuiet, Grant, Note, SetPause, Transfer
+from coord.core.commands import AddAuditEntry, EndQuiet, Grant, SetPause, Transfer
 from coord.core.fsm.restore import EPOCH_MAX, EPOCH_START_MS, epoch_at, restore_state
 from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, GroupName, LogIndex, SlotIndex
 from coord.core.planning import requests
@@ -14,7 +14,7 @@ from coord.core.planning.explain import explain
 from coord.core.state import Cause, State
 from coord.errors import Conflict
 from coord.wire.states import encode_state
-from tests.support.core.harness import Harness, set_heirs
+from tests.support.core.harness import Harness, set_promotable
 
 EPOCH = 1_000_000
 LONGEST_MS = 60_600
@@ -128,7 +128,9 @@ def test_deleted_groups_are_gone_and_empty_backups_can_be_restored() -> None:
 
 def test_tampering_with_the_audit_log_is_detected(pair: Harness) -> None:
     for number in range(3):
-        pair.apply(Note(request_id=f"n{number}", actor="ada", action="drill", outcome=str(number)))
+        pair.apply(
+            AddAuditEntry(request_id=f"n{number}", actor="ada", action="drill", outcome=str(number))
+        )
     log = pair.state.audit
     assert find_broken_link(log) is None
     forged = (*log[:-2], replace(log[-2], actor="bob"), log[-1])
@@ -157,7 +159,7 @@ def after_quiet_period(state: State, *members: str) -> Harness:
 @pytest.mark.parametrize("heirs", [("a", "b"), ("a",), ()])
 @pytest.mark.parametrize("vacant", [False, True])
 def test_a_database_group_waits_for_an_operator(pair: Harness, heirs, vacant) -> None:
-    set_heirs(pair, *heirs)
+    set_promotable(pair, *heirs)
     if vacant:
         pair.advance_ms(2000)
     new = after_quiet_period(pair.state, "b", "a")
@@ -173,12 +175,12 @@ def test_a_database_group_waits_for_an_operator(pair: Harness, heirs, vacant) ->
 
 @pytest.mark.parametrize(("confirmed", "successor"), [(False, ""), (True, "b")])
 def test_a_standby_follows_only_once_the_new_primary_lists_it(pair, confirmed, successor) -> None:
-    set_heirs(pair, "a", "b")
+    set_promotable(pair, "a", "b")
     new = after_quiet_period(pair.state, "a", "b")
     new.apply(requests.failover(new.view, new.group, SlotIndex(0), "a", now=False)[0])
     assert "b" not in new.state.groups[new.group].heirs, "the agent would take the list over"
     if confirmed:
-        set_heirs(new, "a", "b")
+        set_promotable(new, "a", "b")
     new.advance_ms(1200, alive=["b"])
     assert new.primary() == successor
 

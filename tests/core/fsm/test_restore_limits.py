@@ -104,7 +104,7 @@ def test_an_awaited_group_is_not_created_with_several_slots(how):
     cluster = started(restore_state(state(5), "new", 1, old_data=later))
     settings = cluster.state.settings
     if how == "found":
-        cluster.apply(c.Found(settings=settings, groups=(Group(name="payments", spec=spec),)))
+        cluster.apply(c.InitCluster(settings=settings, groups=(Group(name="payments", spec=spec),)))
     else:
         wanted = (c.ConfiguredGroup(name="payments", spec=spec, from_file=spec),)
         command = c.Configure(request_id="r", settings=settings, previous=settings, groups=wanted)

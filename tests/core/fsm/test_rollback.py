@@ -24,7 +24,7 @@ from coord.node.receipts import (
 )
 from coord.store.v1.peer_pb2 import NodeReport
 from coord.wire.states import decode_state, encode_state
-from tests.support.core.harness import Harness, set_heirs
+from tests.support.core.harness import Harness, set_promotable
 
 NOW_MS = EPOCH_START_MS + 60_000_000_000
 
@@ -80,9 +80,9 @@ def test_it_is_noticed_after_newcomers_have_passed_the_lost_terms(pair):
 
 def test_stale_standbys_and_primaries_in_failsafe_mode_are_treated_as_after_a_restore(pair):
     pair.create("safe", failsafe_ms=600_000)
-    set_heirs(pair, "a", "b")
+    set_promotable(pair, "a", "b")
     old = copy_of(pair)
-    set_heirs(pair, "a")
+    set_promotable(pair, "a")
     assert recovers(old, receipts.issue(pair.state))
     assert old.state.groups["payments"].heirs == UNKNOWN_HEIRS
     assert old.state.groups["safe"].failsafe.former_wait_ms > 600_000

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.commands import Found, RaiseLevel, Reasoning, Renew, ReportLoss, Taken
+from coord.core.commands import InitCluster, RaiseLevel, Reasoning, Renew, ReportLoss, Taken
 from coord.core.fsm.transaction import Transaction
 from coord.core.levels import DOWNTIME_LEVEL
 from coord.core.state import Cause, Group, GroupSpec
@@ -92,7 +92,7 @@ def test_a_start_takes_over_a_temporary_group_but_no_other_and_creates_no_invali
     spec = GroupSpec(lease_ms=5000)
     specs = {"payments": spec, "job": spec, "invalid": GroupSpec(slots=0)}
     groups = tuple(Group(name=name, spec=one) for name, one in specs.items())
-    pair.apply(Found(settings=pair.state.settings, groups=groups))
+    pair.apply(InitCluster(settings=pair.state.settings, groups=groups))
     found = {name: group.spec for name, group in pair.state.groups.items()}
     assert found == {"payments": GroupSpec(), "job": spec}
     assert pair.state.groups["job"].from_file == spec

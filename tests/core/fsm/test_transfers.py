@@ -6,7 +6,7 @@ import pytest
 
 from coord.core.commands import Grant, Refuse, Transfer
 from coord.core.ids import NO_SESSION
-from tests.support.core.harness import set_heirs
+from tests.support.core.harness import set_promotable
 
 
 def create_group(cluster: Any) -> None:
@@ -20,7 +20,7 @@ def create_group(cluster: Any) -> None:
 
 def test_only_a_promotable_standby_is_promoted(cluster: Any) -> None:
     create_group(cluster)
-    assert not set_heirs(cluster, "a", "c").error
+    assert not set_promotable(cluster, "a", "c").error
     cluster.advance_ms(1200, alive=["b", "c"])
     assert cluster.primary() == "c"
     verdicts = cluster.state.history[cluster.group][-1].verdicts
@@ -30,7 +30,7 @@ def test_only_a_promotable_standby_is_promoted(cluster: Any) -> None:
 
 def test_without_a_promotable_standby_the_slot_waits_for_the_last_owner(cluster: Any) -> None:
     create_group(cluster)
-    set_heirs(cluster, "a")
+    set_promotable(cluster, "a")
     cluster.advance_ms(3000, alive=["b", "c"])
     assert cluster.primary() == ""
     cluster.join("a")
@@ -43,14 +43,14 @@ def test_a_late_request_from_a_former_owner_changes_nothing(cluster: Any) -> Non
     old = cluster.state.groups[cluster.group].slots[0].term
     cluster.advance_ms(1200, alive=["b", "c"])
     assert cluster.primary() == "b"
-    assert set_heirs(cluster, "a", "c", term=old).error == "Conflict"
+    assert set_promotable(cluster, "a", "c", term=old).error == "Conflict"
     assert cluster.state.groups[cluster.group].heirs == ()
 
 
 def test_a_group_keeps_its_first_data_identifier(cluster: Any) -> None:
     create_group(cluster)
-    set_heirs(cluster, data="db-1")
-    refused = set_heirs(cluster, data="db-2")
+    set_promotable(cluster, data="db-1")
+    refused = set_promotable(cluster, data="db-2")
     assert refused.error == "Conflict"
     assert "db-1" in refused.message
     assert cluster.state.groups[cluster.group].data == "db-1"

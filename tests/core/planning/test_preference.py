@@ -2,14 +2,14 @@
 
 from coord.core.planning.preference import preferences
 from coord.core.planning.ranking import FAILED
-from tests.support.core.harness import set_heirs
+from tests.support.core.harness import set_promotable
 
 
 def test_standbys_are_preferred_by_priority_then_in_another_zone_of_the_same_region(cluster):
     cluster.create()
     cluster.join("primary", region="eu", zone="1")
     cluster.run_planner()
-    set_heirs(cluster, "primary")
+    set_promotable(cluster, "primary")
     cluster.join("beside", region="eu", zone="1")
     cluster.join("far", region="us", zone="2")
     cluster.join("near", region="eu", zone="3")

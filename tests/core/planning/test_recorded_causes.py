@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.commands import Note, RaiseLevel
+from coord.core.commands import AddAuditEntry, RaiseLevel
 from coord.core.levels import DOWNTIME_LEVEL
 from coord.core.planning.requests import failover
 from coord.core.renewal_times import RenewalTimes
@@ -60,7 +60,9 @@ def test_a_member_that_steps_down_has_not_lost_its_lease():
 def test_only_a_running_drill_is_named(actions):
     cluster = TimedHarness()
     for action in actions:
-        cluster.apply(Note(request_id=action, actor="ann", action=action, target=cluster.group))
+        cluster.apply(
+            AddAuditEntry(request_id=action, actor="ann", action=action, target=cluster.group)
+        )
     cluster.advance_ms(1500, "b")
     running = actions == [DRILL_STARTED]
     assert cluster.last.cause == Cause.EXPIRED

@@ -13,7 +13,7 @@ from coord.core.commands import (
     RaiseLevel,
     Renew,
     SetDrain,
-    SetHeirs,
+    SetPromotable,
     Transfer,
 )
 from coord.core.fsm.restore import restore_state
@@ -57,7 +57,9 @@ class Database(OneNode):
             self.member_reports[self.handle(name)] = Report(restart=status, replication=streaming)
         term = self.group.slots[0].term
         self.apply(
-            SetHeirs(request_id="", group="g", slot=0, term=term, data="d", heirs=tuple(members))
+            SetPromotable(
+                request_id="", group="g", slot=0, term=term, data="d", heirs=tuple(members)
+            )
         )
         rng = RandomSource()
         self.scheduler = Scheduler(self, Drills(self, rng), rng)

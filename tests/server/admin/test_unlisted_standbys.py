@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from coord.core.commands import Open, Renew, SetDrain, SetHeirs
+from coord.core.commands import Open, Renew, SetDrain, SetPromotable
 from coord.core.planning import requests
 from coord.core.planning.ranking import Report
 from coord.core.replication import Replication, ReplicationState
@@ -30,7 +30,9 @@ def database(members, **spec):
 
 def set_promotable(node, names):
     term = node.state.groups["g"].slots[0].term
-    node.apply(SetHeirs(request_id=names, group="g", slot=0, term=term, data="d", heirs=(*names,)))
+    node.apply(
+        SetPromotable(request_id=names, group="g", slot=0, term=term, data="d", heirs=(*names,))
+    )
 
 
 def report(node, member, **fields):

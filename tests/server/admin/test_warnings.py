@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord.api.v1 import types_pb2
-from coord.core.commands import Ending, Note, RemoveMember, SetPause, Transfer
+from coord.core.commands import AddAuditEntry, Ending, RemoveMember, SetPause, Transfer
 from coord.core.ids import GroupName
 from coord.core.planning.ranking import Report
 from coord.core.replication import Replication, ReplicationState
@@ -133,7 +133,7 @@ def test_a_drill_is_overdue_until_one_has_passed(node: Any) -> None:
         assert warnings(node) == overdue
         outcome = f"crash {verdict}: 900 ms of 0 ms; a to b"
         node.apply(
-            Note(
+            AddAuditEntry(
                 request_id="", action="drill", target="g", outcome=outcome,
                 at_ms=node.clock.wall_ms(),
             )

@@ -11,7 +11,7 @@ async def test_a_late_duplicate_request_changes_nothing(serving: Any) -> None:
         await env.connect().join("orders", "db-1")
         owner = env.node.state.groups["orders"].slots[0]
 
-        async def set_heirs(request_id: str, *heirs: str) -> tuple[str, ...]:
+        async def set_promotable(request_id: str, *heirs: str) -> tuple[str, ...]:
             response = await env.members.Heirs(
                 member_pb2.HeirsRequest(
                     group="orders",
@@ -23,7 +23,7 @@ async def test_a_late_duplicate_request_changes_nothing(serving: Any) -> None:
             )
             return tuple(response.heirs)
 
-        assert await set_heirs("one", "db-1", "db-2") == ("db-1", "db-2")
+        assert await set_promotable("one", "db-1", "db-2") == ("db-1", "db-2")
         # db-2 is lost, and commits no longer wait for it.
-        assert await set_heirs("two", "db-1") == ("db-1",)
-        assert await set_heirs("one", "db-1", "db-2") == ("db-1",)
+        assert await set_promotable("two", "db-1") == ("db-1",)
+        assert await set_promotable("one", "db-1", "db-2") == ("db-1",)

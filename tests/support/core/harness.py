@@ -4,7 +4,16 @@ from collections.abc import Iterable
 from typing import Any
 
 from coord.core import invariants
-from coord.core.commands import Command, Found, Open, PutGroup, Release, Renew, SetHeirs, Transfer
+from coord.core.commands import (
+    Command,
+    InitCluster,
+    Open,
+    PutGroup,
+    Release,
+    Renew,
+    SetPromotable,
+    Transfer,
+)
 from coord.core.events import Answered, Ended, Event, Opened, Renewed
 from coord.core.fsm.machine import apply, update_digest
 from coord.core.ids import (
@@ -43,7 +52,7 @@ class Harness:
         self.opened_ms: dict[Handle, MonoMs] = {}
         self.log: list[Command] = []
         self.messages: list[str] = []
-        self.apply(Found(settings=Settings(cluster_id="c", lease_default_ms=1000)))
+        self.apply(InitCluster(settings=Settings(cluster_id="c", lease_default_ms=1000)))
 
     # ---- the log ----
 
@@ -174,10 +183,12 @@ class Harness:
         return [self.primary(slot) for slot in range(len(self.state.groups[self.group].slots))]
 
 
-def set_heirs(cluster: Any, *heirs: str, data: str = "db-1", term: int | None = None) -> Outcome:
+def set_promotable(
+    cluster: Any, *heirs: str, data: str = "db-1", term: int | None = None
+) -> Outcome:
     slot = cluster.state.groups[cluster.group].slots[0]
     outcome: Outcome = cluster.request(
-        SetHeirs(
+        SetPromotable(
             request_id=f"heirs {cluster.index}",
             group=cluster.group,
             slot=SlotIndex(0),

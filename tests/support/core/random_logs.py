@@ -101,9 +101,11 @@ class RandomLog:
 
     # ---- commands ----
 
-    def found(self):
+    def init_cluster(self):
         groups = tuple(Group(name=name, spec=self.spec()) for name in self.some(self.name, 1, 2))
-        return c.Found(settings=replace(SETTINGS, drift_ppm=self.any(100, 9000)), groups=groups)
+        return c.InitCluster(
+            settings=replace(SETTINGS, drift_ppm=self.any(100, 9000)), groups=groups
+        )
 
     def raise_level(self):
         level = self.any(self.level, self.level, min(3, self.level))
@@ -213,12 +215,12 @@ class RandomLog:
             cancel=self.any(False, False, True),
         )
 
-    def set_heirs(self):
+    def set_promotable(self):
         group = self.group()
         slot, term, _ = self.slot(group)
         lineage = Lineage(term=term, sequence=self.any(1, 2), position=self.any("p", "q"))
         has_lineage = self.level >= LINEAGE_LEVEL
-        return c.SetHeirs(
+        return c.SetPromotable(
             request_id="",
             group=group.name,
             slot=slot,
@@ -260,9 +262,9 @@ class RandomLog:
     def remove_member(self):
         return c.RemoveMember(request_id="", group=self.name(), member=self.any(*MEMBERS))
 
-    def note(self):
+    def add_audit_entry(self):
         action = self.any("drill", "other")
-        return c.Note(request_id="", action=action, target=self.name(), outcome="passed")
+        return c.AddAuditEntry(request_id="", action=action, target=self.name(), outcome="passed")
 
     def put_appointment(self):
         group = self.group()

@@ -10,7 +10,7 @@ from coord.config.certs import issue
 from coord.core.ids import NodeName
 from coord.engine.transport.peers import HelloCheck, PeerLinks
 from coord.net.addresses import split_address
-from coord.store.v1.peer_pb2 import Call, Envelope, Hello, Talk
+from coord.store.v1.peer_pb2 import Call, Envelope, Hello, NodeMessage
 from tests.support.waiting import until
 
 N1, N2, N3 = (NodeName(f"n{i}") for i in (1, 2, 3))
@@ -51,7 +51,7 @@ class Node:
             hello=Hello(cluster_id="c1", incarnation=name.encode(), config_digest=b"same"),
             rng=ConstantRandom(),
             on_message=lambda peer, envelope: self.received.append(
-                (peer, envelope.talk.call.method)
+                (peer, envelope.node_message.call.method)
             ),
             on_connected=lambda peer: self.events.append(f"+{peer}"),
             on_disconnected=lambda peer: self.events.append(f"-{peer}"),
@@ -69,7 +69,7 @@ class Node:
 
 
 def message(text: str, padding: bytes = b"") -> Envelope:
-    return Envelope(talk=Talk(call=Call(method=text, request=padding)))
+    return Envelope(node_message=NodeMessage(call=Call(method=text, request=padding)))
 
 
 def address_table(*names: NodeName) -> dict[NodeName, str]:

@@ -4,13 +4,13 @@ from coord.core import commands as c
 from coord.engine.interface import Entry, Ready, StateSnapshot
 from coord.node.leader.leadership import LeaderPhase
 from coord.node.replica import Replica
-from coord.store.v1.peer_pb2 import Envelope, Talk
+from coord.store.v1.peer_pb2 import Envelope, NodeMessage
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
 from tests.support.clocks import SharedClock
 from tests.support.node.scripted import RAFT_TERM, SETTINGS, Log, ScriptedEngine
 
-NOTE = c.Note(request_id="r")
+NOTE = c.AddAuditEntry(request_id="r")
 ENCODED = encode_command(NOTE)
 
 
@@ -39,7 +39,7 @@ class Node:
         return self.replica.finish(self.replica.step())
 
     def sent(self, after_ms=0):
-        return [(peer, envelope.talk) for peer, envelope in self.step(after_ms).outbox]
+        return [(peer, envelope.node_message) for peer, envelope in self.step(after_ms).outbox]
 
     def entries(self, *commands):
         first = self.replica.state.applied + 1
@@ -48,12 +48,14 @@ class Node:
     def commit(self, *commands, after_ms=0):
         return self.step(after_ms, committed=self.entries(*commands))
 
-    def receive(self, peer="n2", **talk):
-        assert self.replica.receive(peer, Envelope(talk=talk)) is None
+    def receive(self, peer="n2", **node_message):
+        assert self.replica.receive(peer, Envelope(node_message=node_message)) is None
 
     def lead(self):
         self.engine.lead()
-        assert self.sent() == [(n, Talk(ask_held={"round": RAFT_TERM})) for n in ("n2", "n3")]
+        assert self.sent() == [
+            (n, NodeMessage(ask_held={"round": RAFT_TERM})) for n in ("n2", "n3")
+        ]
         for peer in ("n2", "n3"):
             self.receive(peer, held={"round": RAFT_TERM})
         self.step()

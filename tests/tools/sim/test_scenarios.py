@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.sim.scenario import Scenario, replay
+from tools.sim.scenario import replay
 
 SCENARIOS = sorted((Path(__file__).parent / "scenarios").glob("*.txt"))
 
@@ -24,28 +24,3 @@ def test_the_transcript_matches(path: Path) -> None:
     else:
         assert actual == expected
     assert "VIOLATION" not in actual
-
-
-@pytest.mark.parametrize(
-    ("former", "current"),
-    [
-        ("cut n1 from everybody", "isolate n1"),
-        ("mend the network", "heal the network"),
-        ("start a1 once more", "start a duplicate of a1"),
-        ("the disk of n1 needs 2 s", "set the sync time of n1 to 2 s"),
-        ("make room on the disk of n1", "free the disk of n1"),
-        ("exchange the disk of n1", "empty the disk of n1"),
-        ("record what n1 hears", "record messages to n1"),
-        ("let n1 hear it once more", "replay messages to n1"),
-        ("set the clock of n1 by -5 s", "step the clock of n1 by -5 s"),
-    ],
-)
-def test_a_former_command_still_works(former: str, current: str) -> None:
-    def run(command: str) -> list[str]:
-        scenario = Scenario()
-        scenario.do("a cluster of 3 nodes and 2 members, lease 2 s")
-        output = scenario.do(command)
-        scenario.sim.world.close()
-        return output
-
-    assert run(former) == run(current)

@@ -6,7 +6,7 @@ primaries have died, and when one group has changed.
 
 import time
 
-from coord.core.commands import Command, Found, Open, PutGroup, Renew
+from coord.core.commands import Command, InitCluster, Open, PutGroup, Renew
 from coord.core.events import Ended, Opened, Renewed
 from coord.core.fsm.machine import apply
 from coord.core.ids import GroupName, Handle, LogIndex, MemberId, SessionId
@@ -30,7 +30,7 @@ class Leader:
         self.planner = Planner(self.state, self.leases.now_ms, FormerWaits())
         self.now_ms = NodeMs(0)
         self.passes_ms: list[float] = []
-        self.commit(Found(settings=Settings(cluster_id="bench", lease_default_ms=LEASE_MS)))
+        self.commit(InitCluster(settings=Settings(cluster_id="bench", lease_default_ms=LEASE_MS)))
 
     @property
     def view(self) -> View:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from copy import copy
 
 from coord.core import receipts
-from coord.core.commands import Note
+from coord.core.commands import AddAuditEntry
 from coord.node.receipts import Shown
 from coord.store.v1 import peer_pb2
 from tools.sim.checks.reads import ReadChecker
@@ -77,7 +77,7 @@ def _start_copy(sim: FaultContext, node: SimNode, network: Network, *, moved: bo
 
 
 def _commit(sim: FaultContext, node: SimNode) -> bool:
-    note = Note(request_id=sim.request_id("note"))
+    note = AddAuditEntry(request_id=sim.request_id("note"))
     node.submit(note)
     return _wait(sim, lambda: note.request_id in node.replica.state.requests)
 

@@ -7,7 +7,7 @@ cluster might forget: when an owner expired, how far it had written, and which s
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
-from coord.core.commands import DeleteGroup, Open, SetHeirs, Transfer
+from coord.core.commands import DeleteGroup, Open, SetPromotable, Transfer
 from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
 from coord.core.ids import NO_SESSION
 from coord.core.levels import GRANT_RULES_LEVEL
@@ -69,7 +69,7 @@ class GrantChecker:
 
     def _check_group(self, entry: Entry, state: State, group: Group) -> None:
         command = decode_command(entry.command)
-        if isinstance(command, SetHeirs) and command.heirs == group.heirs:
+        if isinstance(command, SetPromotable) and command.heirs == group.heirs:
             self._promotable[group.name] = command.heirs
         if isinstance(command, Open) and command.opening.lock == LockMode.NO_WAIT:
             session = state.sessions.get(state.handles.get(command.opening.id, NO_SESSION))

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
-from coord.core.commands import Note, SetNodes
+from coord.core.commands import AddAuditEntry, SetNodes
 from coord.core.nodes import Roster
 from tools.sim.cluster.node import NOTICE_US, SimNode
 from tools.sim.env.clock import MS
@@ -76,12 +76,12 @@ class NodeScript(Steps):
         self.leader = self.sim.ready_leader
 
     def write(self, node: SimNode) -> None:
-        node.submit(Note(request_id=self.sim.request_id("note")))
+        node.submit(AddAuditEntry(request_id=self.sim.request_id("note")))
 
     def decide(self, node: SimNode) -> None:
         """Returns as soon as a caller at this node has seen a new decision."""
         outcomes: list[object] = []
-        node.submit(Note(request_id=self.sim.request_id("note")), outcomes.append)
+        node.submit(AddAuditEntry(request_id=self.sim.request_id("note")), outcomes.append)
         self.wait_for(f"a decision at {node.name}", lambda: outcomes)
 
     def propose_nodes(self, roster: Roster) -> None:

@@ -8,7 +8,7 @@ this follower, and is deposed if the snapshot delays their heartbeats.
 from collections.abc import Callable
 from itertools import permutations
 
-from coord.core.commands import Note
+from coord.core.commands import AddAuditEntry
 from tools.sim.checks.minority import MinorityPhase, voters
 from tools.sim.cluster.node import SimNode
 from tools.sim.env.clock import MS, SECOND
@@ -100,7 +100,9 @@ def _compact_logs(sim: FaultContext, phase: MinorityPhase, nodes: list[SimNode],
             node.snapshot_padding = padding
             node.replica.snapshot_every = 1 if is_due and not is_compacted(node) else NEVER
         for number in range(10 if sim.checker.last_applied < missed + 100 else 0):
-            note = Note(request_id=sim.request_id("note"), action="note", target="", outcome="")
+            note = AddAuditEntry(
+                request_id=sim.request_id("note"), action="note", target="", outcome=""
+            )
             nodes[number % len(nodes)].submit(note)
         phase.step()
 

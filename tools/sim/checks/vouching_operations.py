@@ -7,7 +7,7 @@ able to keep its term without the log.
 from collections.abc import Callable
 from functools import partial
 
-from coord.core.commands import Note
+from coord.core.commands import AddAuditEntry
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import Cause
 from tools.sim.checks.vouching_script import Script, run_script
@@ -53,7 +53,7 @@ def _restore(script: Script) -> None:
 def _roll_back(script: Script) -> None:
     sim = script.sim
     disks, records = [node.disk.copy() for node in sim.nodes], sim.checker.copy_log_records()
-    script.leader.submit(Note(request_id=sim.request_id("note")))
+    script.leader.submit(AddAuditEntry(request_id=sim.request_id("note")))
     script.run(script.session.ttl_ms / 2)
     for node, disk in zip(sim.nodes, disks, strict=True):
         node.crash(power=False)

@@ -81,7 +81,7 @@ class LimitedNode(SimNode):
         )
         busy = sum(one.busy_with_members for one in self.reports.values())
         self.replica.leader.context.busy = self.load.busy or 2 * busy > len(self.reports)
-        envelope = peer_pb2.Envelope(talk=peer_pb2.Talk(node_report=report))
+        envelope = peer_pb2.Envelope(node_message=peer_pb2.NodeMessage(node_report=report))
         for peer in self._options.nodes:
             self._network.send(self.name, peer, envelope)
         self.loop.call_later(REPORT_S, self._report)
@@ -103,8 +103,8 @@ class LimitedNode(SimNode):
             self.loop.spend(STEP_COST, partial(super()._step, generation, planned_us))
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
-        if envelope.talk.HasField("node_report"):
-            self.reports[peer] = envelope.talk.node_report
+        if envelope.node_message.HasField("node_report"):
+            self.reports[peer] = envelope.node_message.node_report
         self.loop.spend(PEER_COST, partial(super().receive, peer, envelope))
 
     def link_up(self, peer: NodeName) -> None:

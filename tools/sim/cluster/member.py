@@ -297,7 +297,7 @@ class SimMember:
 
     def member(self, group: str, member: str, **options: Any) -> Member:
         """As `SharedConnection.member`, on the simulated network."""
-        self._member, self.tracker = self._client(group, member, **options), options["tracker"]
+        self._member, self.tracker = self._client(group, member, **options), options["_tracker"]
         self._send_report()
         return self._member
 

@@ -513,10 +513,10 @@ class SimNode:
         return False
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
-        if self.feature_level < VOUCHING_LEVEL and envelope.talk.HasField("vouching"):
+        if self.feature_level < VOUCHING_LEVEL and envelope.node_message.HasField("vouching"):
             self._watcher.fail(f"{self.name} is too old for a message about vouching from {peer}")
             return
-        if self.misses_consent_requests and envelope.talk.vouching.HasField("ask_consent"):
+        if self.misses_consent_requests and envelope.node_message.vouching.HasField("ask_consent"):
             return
         if self.log_limit is not None and (append := envelope.raft.append).entries:
             del append.entries[max(0, self.log_limit - append.previous_index) :]
@@ -527,7 +527,7 @@ class SimNode:
                 self._network.send(self.name, peer, reply)
             if self.replica.has_input:
                 self.wake()
-            elif envelope.HasField("talk"):
+            elif envelope.HasField("node_message"):
                 self._schedule_step(self._world.now_us + self.replica.due_in_ms() * MS)
 
         self._handle(handle, wakes=False)

@@ -3,7 +3,7 @@
 from collections import defaultdict, deque
 from dataclasses import replace
 
-from coord.core.commands import SetHeirs
+from coord.core.commands import SetPromotable
 from coord.core.ids import MemberId, SlotIndex, Term
 from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.planning.ranking import DEGRADED, HEALTHY
@@ -95,7 +95,7 @@ class Workload:
     def _set_promotable(self, plan: GroupOptions, primary: SimMember) -> None:
         """Records the promotable standbys, which the log format calls "heirs"."""
         in_sync = [m.name for m in self.members(plan) if m.host not in self._lagging]
-        command = SetHeirs(
+        command = SetPromotable(
             request_id=self._sim.request_id("heirs"),
             group=plan.name,
             slot=SlotIndex(0),

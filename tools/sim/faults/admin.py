@@ -5,13 +5,13 @@ from functools import partial
 from typing import Any
 
 from coord.core.commands import (
+    AddAuditEntry,
     Command,
     Configure,
     ConfiguredGroup,
     DeleteGroup,
     DropAppointment,
     KeepAppointment,
-    Note,
     PutAppointment,
     PutGroup,
     RemoveMember,
@@ -47,7 +47,7 @@ def operator_sends_with_timeouts(sim: FaultContext) -> str:
     """Sends requests that time out because their node receives nothing from its peers. Those with
     an unknown outcome are retried at the same node."""
 
-    def send(node: SimNode, command: Note, timeout_ms: float, retries: int) -> None:
+    def send(node: SimNode, command: AddAuditEntry, timeout_ms: float, retries: int) -> None:
         def answered(answer: Outcome | CoordError) -> None:
             _check_outcome(sim, command.request_id, answer)
             if retries and isinstance(answer, OutcomeUnknown):
@@ -61,7 +61,9 @@ def operator_sends_with_timeouts(sim: FaultContext) -> str:
         sim.network.block(peer, node.name)
         sim.later(1, 6, partial(sim.network.unblock, peer, node.name))
     for _ in range(6):
-        command = Note(request_id=sim.request_id("note"), action="note", target="", outcome="")
+        command = AddAuditEntry(
+            request_id=sim.request_id("note"), action="note", target="", outcome=""
+        )
         timeout_ms = sim.rng.between(1, 1500) * sim.options.time_scale
         sim.later(0, 1, partial(send, node, command, timeout_ms, sim.rng.integer(0, 2)))
     return f"an operator sends requests to {node.name}, which receives nothing from its peers"

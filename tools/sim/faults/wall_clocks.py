@@ -89,4 +89,4 @@ def _report(node: SimNode) -> peer_pb2.Envelope:
         role=node.engine.status().role.value, feature_level=node.feature_level
     )
     node.replica.cluster_clock.add_to_report(report)
-    return peer_pb2.Envelope(talk=peer_pb2.Talk(node_report=report))
+    return peer_pb2.Envelope(node_message=peer_pb2.NodeMessage(node_report=report))
