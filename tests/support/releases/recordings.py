@@ -91,7 +91,9 @@ RELEASES = (
     Release("cc82595", level=14),
     Release("a15107f", level=14),
 )
-"""Oldest first."""
+"""Oldest first. This release opens the data of each."""
+PREVIOUS = RELEASES[-1]
+"""The only one that it runs beside, and whose programs it runs."""
 
 
 def releases_below(level: int) -> pytest.MarkDecorator:
