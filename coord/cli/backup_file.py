@@ -104,7 +104,7 @@ def _check_not_older(file: Path, backup: Backup) -> None:
             f"{file} is a backup of cluster '{state.settings.cluster_id}', and a stale backup of "
             f"'{backup.cluster_id}' may be older. Nothing was saved: choose another file name"
         )
-    # Earlier releases record no Raft term, so only the indexes are compared with their backups.
+    # Stored data: a backup of 0.1.0 may have no Raft term, so only the indexes are compared.
     raft_term = header.get("last_raft_term") or backup.last_raft_term
     if (backup.last_raft_term, backup.applied_index) < (raft_term, state.applied):
         raise Conflict(

@@ -30,23 +30,18 @@ def from_any_node(cluster: ClusterClient) -> tuple[Backup, list[str]]:
     try:
         responses, errors = cluster.call_each(request, admin_pb2.BackupResponse)
     except Unavailable as error:
-        cause = (
-            _describe(error) if _needed_majority(error) else f"{error.message}. Nothing was saved"
-        )
-        raise Unavailable(cause, next=FROM_DISK) from None
+        raise Unavailable(f"{error.message}. Nothing was saved", next=FROM_DISK) from None
     backups = [_to_backup(response) for response in responses]
     if len(ids := sorted({backup.cluster_id for backup in backups})) > 1:
         raise Conflict(
             f"the nodes belong to different clusters ({', '.join(ids)}). Nothing was saved",
             next="select the nodes of one cluster with -e HOST:PORT",
         )
-    # An older node answers only after a majority has confirmed its state, which is better still.
-    best = max(backups, key=lambda b: (not b.stale_source, b.last_raft_term, b.applied_index))
+    best = max(backups, key=lambda backup: (backup.last_raft_term, backup.applied_index))
     skipped = [
-        f"{endpoint} was not compared: {_describe(error)}"
-        for endpoint, error in sorted(errors.items())
+        f"{endpoint} was not compared: {error}" for endpoint, error in sorted(errors.items())
     ]
-    return best, skipped if best.stale_source else []
+    return best, skipped
 
 
 def from_data_directory(directory: Path) -> Backup:
@@ -80,14 +75,3 @@ def _to_backup(response: admin_pb2.BackupResponse) -> Backup:
         stale_source=f"node {response.header.node}",
         last_raft_term=response.stale.last_raft_term,
     )
-
-
-def _needed_majority(error: Exception) -> bool:
-    """Only older releases wait for a majority despite `stale`, and only their text says so."""
-    return "no majority" in str(error)
-
-
-def _describe(error: Exception) -> str:
-    if not _needed_majority(error):
-        return str(error)
-    return "a node of an older release ignores --stale. Stop it, and use --data-dir"

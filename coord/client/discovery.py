@@ -220,19 +220,14 @@ class Client:
         stub = DiscoveryServiceStub(channel)
         call = stub.Watch(request, metadata=self._pool.metadata())
         self._pool.keep_open(channel)
-        timeout_s: float | None = silence_s
-        first = True
+        timeout_s = silence_s
         try:
             while True:
                 async with asyncio.timeout(timeout_s):
                     response = await call.read()
                 if response is grpc.aio.EOF:
                     return
-                if first:  # A node of an older release is silent until a change.
-                    timeout_s = (
-                        scaled(SILENCE_S) if response.HasField("progress_interval") else None
-                    )
-                first = False
+                timeout_s = scaled(SILENCE_S)
                 self._pool.note_response(endpoint, response.header)
                 yield response
         except grpc.aio.AioRpcError as rpc_error:

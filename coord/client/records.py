@@ -112,9 +112,9 @@ _ROLE_NAMES = {types_pb2.ROLE_PRIMARY: "primary", types_pb2.ROLE_STANDBY: "stand
 def primary_from_proto(slot: types_pb2.Slot) -> Primary | None:
     if not slot.owner:
         return None
-    # Nodes of earlier releases send no state.
-    state = slot.state or ("draining" if slot.moving_to else "serving")
-    return Primary(slot.owner, slot.owner_address, slot.term, slot.index, state, slot.state_detail)
+    return Primary(
+        slot.owner, slot.owner_address, slot.term, slot.index, slot.state, slot.state_detail
+    )
 
 
 def member_from_proto(member: types_pb2.Member) -> MemberStatus:

@@ -235,15 +235,9 @@ class Config:
 
 
 def config_digest(config: Config, initial_nodes: Iterable[str] = ()) -> bytes:
-    """Returns a SHA-256 digest by which nodes notice that their files disagree on the cluster id,
-    the names of the voting nodes or `max_clock_drift`. Nodes below feature level 4 (see
-    docs/reference/compatibility.md) refuse a peer with another digest. Newer nodes compare a
-    digest of the names alone with each other.
-
-    All other settings (addresses, leases, election timeouts) are left out, so that the files can be
-    changed one at a time. If the file no longer lists the nodes with which the cluster first
-    started, pass their names as `initial_nodes`. Once a node has been added or removed, the log
-    says which nodes vote, and the lists in the files are no longer compared.
+    """Returns a SHA-256 digest of the cluster id, the names of the voting nodes and
+    `max_clock_drift`, by which files can be compared. If the file no longer lists the nodes with
+    which the cluster first started, pass their names as `initial_nodes`.
     """
     names = sorted(initial_nodes or (node.name for node in config.nodes))
     parts = (config.cluster.id, str(config.timing.max_clock_drift_ppm), *names)

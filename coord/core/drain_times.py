@@ -4,7 +4,7 @@ Each function takes the group's `release_timeout`.
 """
 
 DRAIN_TIMEOUT_MS = 5_000
-"""The longest wait for a router that is silent, or that sends no status (release 0.2.0)."""
+"""The longest wait for a router that is silent, or that sends no status."""
 PREPARE_TIMEOUT_MS = 15_000
 CHECKPOINT_MS = 5_000
 MARGIN_MS = 2_000

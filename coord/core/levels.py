@@ -3,6 +3,9 @@
 An older node ignores a field that it does not know, and stops at an unknown command or value. So
 each of these declares the level that introduced it, and is not used while `State.feature_level` is
 lower. docs/development/architecture.md has the steps for adding one.
+
+No leader serves below `MIN_LEVEL`, so what a node proposes needs no check of a lower level. Those
+remain for applying stored logs, which give another state without them.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -14,6 +17,9 @@ T = TypeVar("T")
 
 FEATURE_LEVEL = 14
 """The highest level that this version supports."""
+MIN_LEVEL = 14
+"""The level of the previous release. A node refuses a peer below it, so a leader records it without
+waiting for absent nodes."""
 
 ALWAYS = 0
 """For what every release has. The state has this level until it records another."""
@@ -25,22 +31,16 @@ GRANT_RULES_LEVEL = 3
 """Apply checks capacities and handover targets, and records progress."""
 LINEAGE_LEVEL = 3
 """A database's lineage is recorded, and whether its grant was forced."""
-CHECKPOINT_LEVEL = 3
-"""A node adds checkpoints, as leader and for `coordctl verify`."""
 CONFIGURE_LEVEL = 4
 """A configuration file can be applied to a running cluster."""
 FAILSAFE_LEVEL = 5
 """A group can be in failsafe mode."""
 IDENTITY_LEVEL = 6
 """The cluster has a UID and ancestors, and members' host clocks are recorded."""
-ANSWERING_LEVEL = 6
-"""A node reports its digest for the indexes that other releases report."""
 STOP_PROOF_LEVEL = 7
 """Proof of a successor's stop, or an operator, can end the wait for a former primary."""
 SERVING_LEVEL = 8
 """Slots record whether their owner serves, and routers can register."""
-DIAGNOSTICS_LEVEL = 8
-"""Every node passes members' diagnostics on to the leader."""
 LOCK_LEVEL = 8
 """Sessions and groups record whether they are those of locks."""
 RESTART_LEVEL = 8

@@ -8,7 +8,6 @@ from collections.abc import Mapping
 
 from coord.core.commands import Progress
 from coord.core.ids import NO_SESSION, GroupName, Handle
-from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import State
 
@@ -46,7 +45,6 @@ class OwnerProgress:
                 # The owner that is gone, or has not reported, may have been the furthest.
                 progress = max(progress, before)
             self.latest[name] = progress
-            replicated = group.spec.max_lag and state.feature_level >= GRANT_RULES_LEVEL
-            if replicated and not progress == before == group.progress:
+            if group.spec.max_lag and not progress == before == group.progress:
                 updates.append(Progress(handle=owner, progress=progress))
         return tuple(updates)

@@ -24,6 +24,7 @@ from collections.abc import Callable, Sequence
 from hashlib import sha256
 
 from coord.core.ids import LogIndex, NodeName
+from coord.core.levels import MIN_LEVEL
 from coord.core.nodes import Node, Roster
 from coord.core.state import State
 from coord.engine.bootstrap import read_origin
@@ -122,7 +123,13 @@ class JoinGuard:
                 f"restore all nodes from the same backup with `coordctl backup restore` and the "
                 f"same --epoch, or start all of them empty"
             )
-        level = max(self.roster.level, self._feature_level)
+        if hello.feature_level < MIN_LEVEL:
+            return (
+                f"node '{peer}' runs a release that is too old to work with this one: upgrade all "
+                f"nodes to 0.7.0 first, or stop all nodes, agents and routers and start the new "
+                f"release"
+            )
+        level = self._feature_level
         if hello.feature_level < level:
             return (
                 f"the cluster uses features of level {level}, and node '{peer}' supports only "

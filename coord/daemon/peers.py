@@ -8,7 +8,7 @@ try.
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from coord.config.schema import Config, config_digest, nodes_digest
+from coord.config.schema import Config, nodes_digest
 from coord.core.ids import LogIndex, NodeName
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Node, Roster
@@ -63,7 +63,6 @@ class Peers:
         self.hello = peer_pb2.Hello(
             cluster_id=config.cluster.id,
             incarnation=incarnation,
-            config_digest=config_digest(config, names) if names else b"",
             nodes_digest=nodes_digest(names) if names else b"",
             feature_level=FEATURE_LEVEL,
             origin=guard.origin,
@@ -121,7 +120,7 @@ class Peers:
     def _apply_roster(self, roster: Roster) -> None:
         check_feature_level(roster.level)
         self.hello.epoch = roster.epoch
-        self.hello.config_digest = self.hello.nodes_digest = b""
+        self.hello.nodes_digest = b""
         self._authorizer.set_nodes(node.name for node in roster.nodes)
         configured = {node.name: node.peer for node in self._config.nodes}
         self.links.update_peers(PeerAddresses(roster, configured), roster.removed)

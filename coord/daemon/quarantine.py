@@ -1,7 +1,7 @@
 """Keeps a node that made a fatal finding, or was removed, from starting with the same directory.
 
 A restart would forget the finding: a later leader knows nothing of a rollback, and would overwrite
-contradicted entries. All findings use one marker file, which earlier releases obey too.
+contradicted entries. All findings use one marker file.
 """
 
 import asyncio
@@ -90,7 +90,7 @@ def has_diverged_state(disk: Disk) -> bool:
 
 
 def _reason_in(disk: Disk, marker: str) -> str:
-    """Empty if there is no such marker, or if it is meant only for earlier releases."""
+    """Empty if there is no such marker, or if it is only `NO_DOWNGRADE`."""
     if marker not in disk.names():
         return ""
     text = disk.read(marker) or b"see the node's earlier log"

@@ -8,7 +8,6 @@ from collections.abc import Mapping
 
 from coord.core.commands import SetAddresses
 from coord.core.ids import NodeName
-from coord.core.levels import COPY_LEVEL
 from coord.core.state import State
 from coord.engine.interface import Engine
 
@@ -32,7 +31,7 @@ class NodeAddresses:
 
     def due(self, state: State, now_ms: int) -> SetAddresses | None:
         """What the leader has to propose now."""
-        if now_ms < self._check_ms or state.feature_level < COPY_LEVEL or not self.own:
+        if now_ms < self._check_ms or not self.own:
             return None
         self._check_ms = now_ms + RETRY_MS
         nodes = [self._name, *sorted(peer.name for peer in self._engine.status().peers)]

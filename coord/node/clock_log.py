@@ -14,7 +14,7 @@ class ClockLog:
         self._differing: set[str] = set()
 
     def add(self, node: str, report: peer_pb2.NodeReport) -> None:
-        offset_ms = clock_offset_ms(report) or 0
+        offset_ms = clock_offset_ms(report)
         differs = abs(offset_ms) > TOLERANCE_MS
         if differs == (node in self._differing):
             return

@@ -33,8 +33,6 @@ class ClusterClock:
         self.timeline = Timeline((Period(self.now_ms(), Trust.NONE),))
         self._peer_offsets_ms: dict[NodeName, int] = {}
         """The wall clocks of the connected peers."""
-        self._older_peers: set[NodeName] = set()
-        """Nodes of earlier releases, which report no clock and are not counted."""
         self._majority_ms: int | None = None
         """The offset on which the wall clocks of most voters agree."""
         self._majority_since_ms = 0
@@ -72,10 +70,6 @@ class ClusterClock:
             )
 
     def receive(self, peer: NodeName, report: peer_pb2.NodeReport, *, from_leader: bool) -> None:
-        if not report.clock_periods:
-            self._older_peers.add(peer)
-            return
-        self._older_peers.discard(peer)
         steady_ms = self._steady_ms()
         self._peer_offsets_ms[peer] = report.wall_ms - steady_ms
         theirs = Timeline(
@@ -128,11 +122,10 @@ class ClusterClock:
     def _find_majority_ms(self, voters: Collection[NodeName]) -> int | None:
         own_ms = self._own_offset_ms()
         known = self._peer_offsets_ms | {self._name: own_ms}
-        counted = [name for name in voters if name not in self._older_peers]
-        offsets = [known[name] for name in counted if name in known]
+        offsets = [known[name] for name in voters if name in known]
         for lowest_ms in sorted(offsets):
             agreeing = [one for one in offsets if 0 <= one - lowest_ms <= TOLERANCE_MS]
-            if 2 * len(agreeing) > len(counted):
+            if 2 * len(agreeing) > len(voters):
                 median_ms = median_low(agreeing)
                 # The peers' readings are late by the time that their reports took.
                 return own_ms if abs(own_ms - median_ms) <= TOLERANCE_MS // 4 else median_ms
@@ -143,6 +136,6 @@ def _agree(one_ms: int, other_ms: int) -> bool:
     return abs(one_ms - other_ms) <= TOLERANCE_MS
 
 
-def clock_offset_ms(report: peer_pb2.NodeReport) -> int | None:
-    """How far a node's wall clock is ahead of the cluster's time. None: an earlier release."""
-    return report.wall_ms - report.cluster_ms if report.clock_periods else None
+def clock_offset_ms(report: peer_pb2.NodeReport) -> int:
+    """How far a node's wall clock is ahead of the cluster's time."""
+    return report.wall_ms - report.cluster_ms

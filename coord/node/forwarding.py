@@ -19,7 +19,6 @@ from coord.errors import (
     error_from_name,
 )
 from coord.store.v1 import peer_pb2
-from coord.wire.warnings import without_details
 
 log = logging.getLogger("coord.node")
 
@@ -68,7 +67,7 @@ class Forwarder:
             request=request,
             actor=actor,
             timeout_ms=timeout_ms,
-            accepts_compressed=True,
+            accepts_compressed=True,  # A leader of 0.7.0 compresses only if asked.
         )
         try:
             if not self._send(leader, peer_pb2.NodeMessage(call=call)):
@@ -117,7 +116,7 @@ class Forwarder:
         try:
             reply = await self.serve(call.method, call.request, call.actor, call.timeout_ms)
             if len(reply) > REPLY_BYTES_MAX:
-                reply, answer.compressed = await asyncio.to_thread(_shrink, call, reply)
+                reply, answer.compressed = await asyncio.to_thread(_compress, reply), True
             answer.response = reply
         except CoordError as error:
             answer.error, answer.message = type(error).__name__, error.message
@@ -132,10 +131,7 @@ class Forwarder:
             task.cancel()
 
 
-def _shrink(call: peer_pb2.Call, reply: bytes) -> tuple[bytes, bool]:
-    """A form of the reply that fits into a message, and whether it is compressed."""
-    if call.accepts_compressed and len(packed := zlib.compress(reply, 1)) <= REPLY_BYTES_MAX:
-        return packed, True
-    if len(plain := without_details(call.method, reply)) <= REPLY_BYTES_MAX:
-        return plain, False
+def _compress(reply: bytes) -> bytes:
+    if len(packed := zlib.compress(reply, 1)) <= REPLY_BYTES_MAX:
+        return packed
     raise Unavailable("the leader's reply is too large to forward; connect to the leader itself")

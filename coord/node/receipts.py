@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from coord.core import receipts
-from coord.core.levels import COPY_LEVEL
 from coord.core.state import State
 from coord.core.warnings import ClusterCode, StatusWarning
 from coord.store.v1 import peer_pb2
@@ -79,7 +78,7 @@ class Receipts:
             return None
         self._send_ms = now_ms + RESEND_MS
         best = max(self.unmatched, key=self._rank)
-        return best.receipt + (best.client.encode() if state.feature_level >= COPY_LEVEL else b"")
+        return best.receipt + best.client.encode()
 
     def barrier_due(self, state: State) -> int | None:
         """The token of a read barrier to request now."""

@@ -9,7 +9,6 @@ from math import inf
 
 from coord.core.commands import Serving
 from coord.core.ids import GroupName, Handle, WallMs
-from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.ranking import FAILED, Report
 from coord.core.state import Session, State
 
@@ -96,7 +95,7 @@ class ServingReports:
             del self._due_ms[name]
             if name not in state.groups or not self._tracked[name]:
                 del self._tracked[name]
-            elif state.feature_level >= SERVING_LEVEL:
+            else:
                 updates += self._take_group(state, name, now_ms, wall_ms)
         self.due_ms = min(self._due_ms.values(), default=inf)
         return updates

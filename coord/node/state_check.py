@@ -1,8 +1,7 @@
 """Compares the replicated state between nodes, and stops a node that differs from the majority.
 
 A checkpoint is a barrier entry with a reserved token. Every node hashes its whole state as of that
-entry, in a thread, and adds the digest to its node report. Older versions treat the entry as an
-ordinary barrier and report no digest.
+entry, in a thread, and adds the digest to its node report.
 
 The check also stops a node about which another node has a fatal finding; see `findings`.
 """
@@ -17,7 +16,6 @@ from hashlib import sha256
 from typing import Protocol
 
 from coord.core.ids import NodeName
-from coord.core.levels import CHECKPOINT_LEVEL
 from coord.core.nodes import Roster
 from coord.core.state import State
 from coord.engine.interface import Contradiction, RolledBack
@@ -38,8 +36,6 @@ BUSY_INTERVAL_S = 300.0
 """While a node is busy with its members. All nodes hash at once, which delays every renewal."""
 MIN_INTERVAL_S, MIN_INTERVAL_FACTOR = 0.5, 10
 """The same limits for checkpoints that `coordctl verify` requests."""
-MIXED_INTERVAL_S = 2.0
-"""Beside a node below CHECKPOINT_LEVEL, every other node adds a checkpoint at this interval."""
 CHECKPOINTS_KEPT = 4
 """Digests in a report, so that a node that lags can still be compared."""
 POLL_S = 2.0
@@ -166,8 +162,6 @@ class StateCheck:
         reports = self._cluster.nodes()
         if elapsed_s < BUSY_INTERVAL_S and any(report.busy_with_members for report in reports):
             return False
-        if any(0 < report.feature_level < CHECKPOINT_LEVEL for report in reports):
-            return elapsed_s >= max(MIXED_INTERVAL_S, MIN_INTERVAL_FACTOR * cost_s)
         return elapsed_s >= max(INTERVAL_S, INTERVAL_FACTOR * cost_s) and self._cluster.leading
 
     def _compare(self) -> None:

@@ -13,7 +13,6 @@ from coord.errors import NotFound, PermissionDenied
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
 from coord.server.admin.queries import find_group
-from coord.server.routers import check_level
 from coord.server.rpc.auth import ROLE_PERMISSIONS, Permission, audit_actor, current_caller
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.client_certificates import ClientCertificates
@@ -116,7 +115,6 @@ class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
         self, request: discovery_pb2.ReportRouterRequest, context: Context
     ) -> object:
         current_caller().check_group(request.group)
-        check_level(self._coordinator.state)  # An older leader would not know the call.
         call = AdminCall(
             actor=audit_actor(context),
             timeout_ms=handler_timeout_ms(context, scaled(CONFIRM_TIMEOUT_MS)),

@@ -10,12 +10,12 @@ from coord.core import commands
 from coord.core.drain_times import DRAIN_TIMEOUT_MS, drain_timeout_ms, request_timeout_ms
 from coord.core.fsm import routers
 from coord.core.ids import NO_SESSION, GroupName, Handle, SessionId, Term
-from coord.core.levels import SERVING_LEVEL, without_newer
+from coord.core.levels import without_newer
 from coord.core.planning.router_reports import OWNERS, PRIMARY, STANDBYS, RouterReport
 from coord.core.planning.routers import LEASE_MS
 from coord.core.serving import SlotState, slot_state
-from coord.core.state import ROUTED_SLOT, Group, Router, State
-from coord.errors import Conflict, InvalidArgument, SessionLost, error_from_name
+from coord.core.state import ROUTED_SLOT, Group, Router
+from coord.errors import InvalidArgument, SessionLost, error_from_name
 from coord.interfaces import RandomSource
 from coord.node.interface import Coordinator
 from coord.server.admin.queries import find_group
@@ -46,7 +46,6 @@ class Routers:
                 f"status.to: {PRIMARY}, {STANDBYS} or {OWNERS}, not '{to}'", field="to"
             )
         state = self._coordinator.leader_view().state
-        check_level(state)
         group = find_group(state, request.group)
         given = request.router
         router = Router(id=given.id, address=given.address, protocol=given.protocol)
@@ -156,12 +155,3 @@ def _record_status(group: Group, report: RouterReport, status: discovery_pb2.Rou
         report.holding_since = None
     elif report.holding_since is None or report.holding_since[0] != slot.term:
         report.holding_since = (slot.term, report.heard_ms)
-
-
-def check_level(state: State) -> None:
-    if state.feature_level < SERVING_LEVEL:
-        raise Conflict(
-            f"routers can register once every node has run with feature level {SERVING_LEVEL}: "
-            f"upgrade and start all nodes. Until then, planned moves do not wait for routers",
-            needed_level=SERVING_LEVEL,
-        )

@@ -14,9 +14,8 @@ from coord.core.slo import OUTAGE_NAMES
 from coord.node.freshness import measure_freshness
 from coord.node.interface import Coordinator
 from coord.web.encoding import encode_json
-from coord.wire.conditions import hide_temporary, is_served, set_conditions
+from coord.wire.conditions import hide_temporary, is_served
 from coord.wire.json import to_json_dict
-from coord.wire.warnings import add_missing_details
 
 SLICE_MEMBERS: Final = 100
 """Members examined (about a millisecond) before the event loop may run other work."""
@@ -53,8 +52,6 @@ class DashboardState:
         transitions: admin_pb2.ListTransitionsResponse | None,
     ) -> None:
         """Publish a new version. Modifies `status`. `transitions` is None if unchanged."""
-        set_conditions(status)  # An older leader sends none.
-        add_missing_details(status)
         hide_temporary(status)
         leases: dict[str, dict[str, list[int | None]]] = {}
         groups: dict[str, tuple[bytes, str]] = {}

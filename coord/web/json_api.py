@@ -16,7 +16,6 @@ from coord.api.v1 import admin_pb2, discovery_pb2
 from coord.errors import InvalidArgument
 from coord.web.build_queue import BuildQueue
 from coord.web.encoding import encode_json
-from coord.wire.warnings import add_missing_details
 
 Call = Callable[[str, bytes], Awaitable[bytes]]
 """Runs a method of AdminService by name ("GetStatus") on its serialised request."""
@@ -91,7 +90,6 @@ class JsonApi:
         response_type: type[Message] = getattr(admin_pb2, f"{method}Response")
         async with self._builds.turn(request) if len(raw) > LARGE_BYTES else nullcontext():
             response = response_type.FromString(raw)
-            add_missing_details(response)
             return await message_response(select(response))
 
 

@@ -503,7 +503,7 @@ def _sample_node(coordinator: Coordinator) -> Iterator[Sample]:
             yield "coord_round_trip_seconds", (), report.round_trip_ms / 1000
             yield "coord_stalls", (), report.stalls
             yield "coord_worst_stall_seconds", (), report.worst_stall_ms / 1000
-            yield "coord_clock_offset_seconds", (), (clock_offset_ms(report) or 0) / 1000
+            yield "coord_clock_offset_seconds", (), clock_offset_ms(report) / 1000
             yield "coord_streams", (), report.streams
             yield "coord_certificate_reload_failed", (), bool(report.certificate_problem)
             for kind, end_s in sorted(report.certificates_expire_s.items()):
@@ -541,7 +541,7 @@ def _sample_group(
     yield "coord_sessions", labels, len(live)
     standbys = sum(s.handle not in owners and not s.lock for s in eligible)
     if described is not None:
-        standbys = sum(not m.slots and can_take_over(m, described) for m in described.members)
+        standbys = sum(not m.slots and can_take_over(m) for m in described.members)
         yield "coord_group_condition", (group.name, described.condition), 1
         yield from _sample_diagnostics(described)
     yield "coord_group_idle", labels, not live and not any(slot.term for slot in group.slots)

@@ -9,6 +9,6 @@ never run code.
 - `states`: snapshots.
 - `api`, `schedule`, `replication`: the public API. It is a contract with other programs and does
   not mirror the records, so these conversions are written by hand, with defaults and limits.
-- `warnings`: status warnings, also those of releases that send only sentences.
+- `warnings`: status warnings.
 - `json`: the JSON form of public messages.
 """

@@ -1,7 +1,6 @@
 """Derives the condition of a group and of the cluster from the API's messages.
 
 The nodes, `coordctl`, the dashboard and the metrics all use these functions, so that they agree.
-They also work on responses from older nodes, which lack `staleness` and `condition`.
 """
 
 from collections.abc import Iterable
@@ -12,7 +11,7 @@ from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.serving import SlotState
-from coord.core.warnings import ClusterCode, DatabaseCode, GroupCode, StatusWarning
+from coord.core.warnings import DatabaseCode, GroupCode, StatusWarning
 from coord.wire.warnings import warnings_of
 
 STALE_SUMMARIES = {
@@ -25,7 +24,7 @@ STALE_SUMMARIES = {
 PLANNED_ABSENCES = ("stopped", "added")
 """The values of a node's `unreachable_cause` that are an operator's doing."""
 NOT_SERVING = (SlotState.STARTING.value, SlotState.FAILING.value)
-"""The states of an owner that gets no callers. Older nodes send no state: their owners serve."""
+"""The states of an owner that gets no callers."""
 
 
 class Condition(StrEnum):
@@ -50,20 +49,6 @@ def staleness_of(response: Message) -> types_pb2.Staleness | None:
     if header is not None and header.HasField("staleness"):
         staleness: types_pb2.Staleness = header.staleness
         return staleness
-    match response:
-        case admin_pb2.GetStatusResponse():
-            warnings = warnings_of(response)
-        case admin_pb2.GetGroupResponse():
-            warnings = warnings_of(response.group)
-        case admin_pb2.ListGroupsResponse() if response.groups:
-            warnings = warnings_of(response.groups[0])
-        case _:
-            return None
-    first = next(warnings, None)
-    if first and first.code == ClusterCode.STALE.name and not (first.member or first.router):
-        return types_pb2.Staleness(cause="no_leader", message=first.message)
-    if first and isinstance(response, admin_pb2.GetStatusResponse) and not response.quorum:
-        return types_pb2.Staleness(cause="no_majority", message=first.message)
     return None
 
 
@@ -170,38 +155,22 @@ def _main_warning(group: types_pb2.Group) -> str:
     return next((one.summary for one in warnings_of(group) if one.code != expected), "")
 
 
-def can_take_over(member: types_pb2.Member, group: types_pb2.Group) -> bool:
+def can_take_over(member: types_pb2.Member) -> bool:
     """Whether this member would be granted a slot, and is fit to serve it."""
     if member.state != "live" or member.ineligible or member.unfit or member.lock:
         return False
-    if any(one.code == DatabaseCode.SERVER_FILES_REPLACED.name for one in member.warning_details):
-        return False  # It replicates only until it has to connect again.
-    # Older nodes do not set `ineligible`.
-    if member.nofailover or member.drained or member.health == types_pb2.HEALTH_FAILED:
-        return False
-    max_lag = group.spec.max_lag
-    return not max_lag or max(m.progress for m in group.members) - member.progress <= max_lag
+    # Such a server replicates only until it has to connect again.
+    replaced = DatabaseCode.SERVER_FILES_REPLACED.name
+    return not any(one.code == replaced for one in member.warning_details)
 
 
 def assess_cluster(status: admin_pb2.GetStatusResponse) -> Condition:
     if staleness_of(status) is not None:
         return Condition.UNKNOWN
-    groups = {
-        group.name: group.condition or assess_group(group, None).condition
-        for group in status.groups
-    }
+    groups = {group.name: group.condition for group in status.groups}
     if status.violations or Condition.NO_PRIMARY in groups.values():
         return Condition.CRITICAL
     is_own = (warning.group not in groups for warning in warnings_of(status))
     if Condition.WARNING in groups.values() or any(is_own):
         return Condition.WARNING
     return Condition.OK
-
-
-def set_conditions(status: admin_pb2.GetStatusResponse) -> None:
-    """Fills in the conditions that `status` lacks."""
-    staleness = staleness_of(status)
-    for group in status.groups:
-        if not group.condition:
-            group.condition, group.summary = assess_group(group, staleness)
-    status.condition = status.condition or assess_cluster(status)

@@ -21,7 +21,6 @@ REACHABILITY_BYTES: Final = 2000
 TOTAL_BYTES: Final = 7000
 """A heartbeat with this much is still handled as a small message."""
 WOULD_NOT_START: Final = "the server would not start again"
-"""Nodes of release 0.2.0 refuse a restart only if the warning begins with this."""
 LASTING_OBSTACLES: Final = (
     ReplicationCode.AGENT_LOGIN_FAILS.name,
     DatabaseCode.WOULD_NOT_START.name,

@@ -9,10 +9,8 @@ from coord.errors import CoordError, Unavailable
 
 CLUSTER_ID_KEY: Final = "coord-cluster-id-bin"
 CLUSTER_UID_KEY: Final = "coord-cluster-uid-bin"
-"""A key of its own, because older nodes compare the whole value of the other with their ID."""
 RECEIPT_KEY: Final = "coord-receipt-bin"
 FOREIGN: Final = "does not belong to the cluster"
-"""Older nodes send no `FOREIGN_FACT`, and older clients do not read it, so this text is fixed."""
 FOREIGN_FACT: Final = "foreign_cluster"
 
 
@@ -46,6 +44,4 @@ def foreign_error() -> Unavailable:
 
 
 def is_foreign_error(error: CoordError) -> bool:
-    return isinstance(error, Unavailable) and (
-        FOREIGN_FACT in error.facts or f"this node {FOREIGN}" in error.message
-    )
+    return isinstance(error, Unavailable) and FOREIGN_FACT in error.facts

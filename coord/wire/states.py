@@ -100,14 +100,6 @@ def decode_state(data: bytes) -> State:
         raise ValueError(f"an inconsistent state, or one from a newer version: {error}") from error
 
 
-def stored_feature_level(data: bytes) -> int:
-    """The feature level of an encoded state; 0 if `data` is not one."""
-    try:
-        return record_pb2.StateLevel.FromString(data).feature_level
-    except DecodeError:
-        return 0
-
-
 def state_digest(state: State) -> bytes:
     """A 32-byte digest of the whole replicated state, including dictionary order.
 

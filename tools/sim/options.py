@@ -123,7 +123,7 @@ class Options:
     disk_check: str = ""
     """The run ends with this one of `runner.DISK_CHECKS`."""
     upgrade: bool = False
-    """The initial nodes begin with a release from before vouching."""
+    """The initial nodes begin with 0.7.0, at a feature level from before vouching."""
     slow_readings: bool = False
     """Now and then, time passes while a clock is read. The run then depends on how often the code
     reads its clocks, so scenarios and mutants do without."""

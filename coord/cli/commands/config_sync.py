@@ -77,7 +77,7 @@ class Comparison:
             yield from format_differences(kept)
         if self.unchecked:
             nodes = printable(", ".join(self.unchecked))
-            yield wrap(f"Not compared: the own settings of {nodes} (down, or an older version).")
+            yield wrap(f"Not compared: the own settings of {nodes} (down).")
 
     def consequences(self) -> Iterator[str]:
         """What an operator should know before applying."""

@@ -36,7 +36,7 @@ from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
 from coord.cli.rpc.unchanged import succeed_if_unchanged
 from coord.core.ids import NAME_RULE
-from coord.core.levels import required_level
+from coord.core.levels import MIN_LEVEL, required_level
 from coord.core.spec import GROUP_SETTINGS, Setting, SettingKind
 from coord.core.state import GroupSpec
 from coord.errors import Conflict, InvalidArgument, NotFound
@@ -85,7 +85,7 @@ def _spec_of(given: dict[str, Any]) -> GroupSpec:
 def check_support(cluster: ClusterClient, *records: object) -> None:
     """Raises Conflict. An older leader would ignore a new setting, and report success."""
     level, setting = required_level(*records)
-    if not level:
+    if level <= MIN_LEVEL:
         return
     status = cluster.call(
         admin_pb2.GetStatusRequest(),
@@ -224,13 +224,13 @@ def format_group(response: admin_pb2.GetGroupResponse) -> Iterator[str]:
 
 
 def format_min_holds(group: types_pb2.Group) -> Iterator[str]:
-    """Describe the minimum holds that end first. Older nodes do not send the time that is left."""
+    """Describe the minimum holds that end first."""
     slots = [slot for slot in group.slots if slot.HasField("min_hold_until")]
     slots.sort(key=lambda slot: slot.min_hold_until.ToMilliseconds())
     for slot in slots[:MAX_SLOTS_LISTED]:
         of = f" of slot {slot.index}" if len(group.slots) > 1 else ""
-        left = f"{format_duration(slot.min_hold_left)} left, " * slot.HasField("min_hold_left")
-        yield f"minimum hold{of}: {left}until {format_time(slot.min_hold_until)}"
+        left = format_duration(slot.min_hold_left)
+        yield f"minimum hold{of}: {left} left, until {format_time(slot.min_hold_until)}"
 
 
 def format_delay_summary(group: types_pb2.Group) -> Iterator[str]:
@@ -326,8 +326,6 @@ def delete(settings: CliSettings, group: str, now: bool, yes: bool, change: Chan
       coordctl group delete payments --now
     """
     cluster = connect(settings)
-    if now:
-        _check_wait_can_end(cluster, group)
     if now and sys.stdin.isatty() and not (yes or change.dry_run):
         confirm_stopped(f"the primary of {group}")
     request = admin_pb2.DeleteGroupRequest(name=group, **change.fields)
@@ -348,15 +346,6 @@ def delete(settings: CliSettings, group: str, now: bool, yes: bool, change: Chan
     settings.show_change(
         response, change, f"{group} will be deleted once its owners have released it."
     )
-
-
-def _check_wait_can_end(cluster: ClusterClient, group: str) -> None:
-    """Raises if a node is too old, so that `delete --now` does not fail after the deletion."""
-    try:
-        cluster.call(admin_pb2.EndWaitRequest(group=group, dry_run=True), admin_pb2.EndWaitResponse)
-    except (Conflict, NotFound) as error:
-        if "needed_level" in error.facts:
-            raise
 
 
 @group.command("end-wait")

@@ -305,7 +305,7 @@ def _format_group_row(
     lost = members_with(group, GroupCode.MEMBER_LOST)
     expected = [m for m in group.members if m.state != "left" or m.id in lost]
     standbys = [m for m in expected if not (single_slot and m.slots)]
-    eligible = sum(can_take_over(member, group) for member in standbys)
+    eligible = sum(can_take_over(member) for member in standbys)
     primary: str | Cell
     if single_slot:
         primary = group.slots[0].owner or ("-" if group.lock else Cell("nobody", BAD, bold=True))

@@ -1,9 +1,8 @@
 """`coordctl verify`: check that all nodes have the same state and that its invariants hold.
 
 The command requests a checkpoint, at which every node hashes its whole state, and polls until each
-node has been compared with another at a checkpoint made after the command began. Nodes below
-feature level 3 have no checkpoints: for them, the digest of commands and outcomes is compared.
-That digest also compares the nodes of different releases.
+node has been compared with another at a checkpoint made after the command began. Nodes of
+different feature levels are compared by the digest of their commands and outcomes.
 """
 
 import asyncio
@@ -27,7 +26,6 @@ from coord.cli.output.render import (
 )
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import connect
-from coord.core.levels import ANSWERING_LEVEL, CHECKPOINT_LEVEL
 from coord.errors import Unavailable
 from coord.system import SystemClock
 
@@ -116,7 +114,7 @@ class Verification:
         unlinked = {
             name
             for name, level in self._levels.items()
-            if level < newest >= ANSWERING_LEVEL and (level, newest) not in self._linked
+            if level < newest and (level, newest) not in self._linked
         }
         return (self.nodes - self._compared) | unlinked if len(self.nodes) > 1 else set()
 
@@ -148,10 +146,7 @@ class Verification:
         self._levels = {node.name: node.feature_level for node in nodes}
         levels = Counter(self._levels.values())
         self._history_only = {
-            node.name
-            for node in nodes
-            if node.feature_level < CHECKPOINT_LEVEL
-            or (levels[node.feature_level] == 1 and len(levels) > 1)
+            node.name for node in nodes if levels[node.feature_level] == 1 and len(levels) > 1
         }
         for node in nodes:
             if node.state_index > self._first_index:

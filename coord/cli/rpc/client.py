@@ -38,7 +38,6 @@ from coord.errors import (
 )
 from coord.system.terminal import terminal_width
 from coord.wire.conditions import staleness_of
-from coord.wire.warnings import add_missing_details
 
 Response = TypeVar("Response", bound=Message)
 Result = TypeVar("Result")
@@ -379,7 +378,6 @@ class ClusterClient:
         except grpc.aio.AioRpcError as failure:
             error = to_coord_error(failure, changing=pending.mutating)
             raise self.guard.note_failure(endpoint, error) from None
-        add_missing_details(response)
         return response
 
 

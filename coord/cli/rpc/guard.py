@@ -38,7 +38,7 @@ class ClusterGuard:
         async def ask(endpoint: str) -> Answer:
             channel = self._channels.channel(endpoint)
             wait_s = min(timeout_s / 2, TIMEOUT_S * self._channels.timeout_factor)
-            return await ask_node(channel, self.credentials, self.identity, wait_s)
+            return await ask_node(channel, self.credentials, wait_s)
 
         self._answers = await survey(self._channels.endpoints, ask, binding)
         now = MemberMs(0)  # The rules that need a clock are for members.
@@ -52,7 +52,7 @@ class ClusterGuard:
     def metadata(self, endpoint: str, *, changing: bool = False) -> Metadata:
         """Raises Unavailable for another cluster's endpoint: the oldest nodes refuse no call."""
         answer = self._answers.get(endpoint)
-        if answer and answer.identity and not answer.may_be(self.identity):
+        if answer and answer.identity and not answer.identity.matches(self.identity):
             self._survey_due = True
             raise self._binding.refusal(endpoint)
         if self._is_undecided(endpoint) and not changing:

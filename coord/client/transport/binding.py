@@ -49,11 +49,6 @@ class Answer:
     identity: ClusterIdentity
     """Empty, or without its UID, if the node has not applied that part of the log."""
     has_leader: bool = False
-    legacy: bool = False
-    """The node is of a release without UIDs, so its cluster has none."""
-
-    def may_be(self, other: ClusterIdentity) -> bool:
-        return self.identity.matches(other) and not (self.legacy and other.uid)
 
 
 def identity_in(header: types_pb2.ResponseHeader) -> ClusterIdentity:
@@ -155,7 +150,9 @@ class ClusterBinding:
             )
             return
         own = self.identity or self.expected
-        foreign = {endpoint: one for endpoint, one in known.items() if not one.may_be(own)}
+        foreign = {
+            endpoint: one for endpoint, one in known.items() if not one.identity.matches(own)
+        }
         if self._configured & foreign.keys():
             self.problem = f"an endpoint {FOREIGN} '{own}' ({_describe(foreign)}). "
             if len(foreign) < len(known):
@@ -177,19 +174,19 @@ class ClusterBinding:
                 self._unusable_until_ms = now + VERDICT_MS
 
     def _candidates(self, known: Mapping[str, Answer]) -> list[ClusterIdentity]:
-        """The clusters that a first contact can mean. The remains of a restored one are none, and
-        nor is a node that its cluster refuses because it was downgraded."""
+        """The clusters that a first contact can mean. The remains of a restored one are none."""
         own = self.identity or self.expected
         answers = [
             one
             for one in known.values()
-            if not own or one.may_be(own) or (not self.identity and one.identity.descends_from(own))
+            if not own
+            or one.identity.matches(own)
+            or (not self.identity and one.identity.descends_from(own))
         ]
         clusters: list[ClusterIdentity] = []
         for one in sorted(answers, key=lambda one: not one.identity.uid):
             replaced = any(other.identity.descends_from(one.identity) for other in answers)
-            is_same = one.may_be if one.has_leader else one.identity.matches
-            if (one.has_leader or not replaced) and not any(map(is_same, clusters)):
+            if (one.has_leader or not replaced) and not any(map(one.identity.matches, clusters)):
                 clusters.append(one.identity)
         return clusters
 
@@ -201,13 +198,15 @@ class ClusterBinding:
         configured endpoint.
         """
         own = self.identity
-        if any(one.has_leader and one.may_be(own) for one in known.values()):
+        if any(one.has_leader and one.identity.matches(own) for one in known.values()):
             return
         configured = [known[endpoint] for endpoint in known if endpoint in self._configured]
         waited = self._stay_until_ms is None or now >= self._stay_until_ms
         for one in sorted(configured, key=lambda one: -one.identity.epoch):
             new = one.identity
-            everywhere = sum(other.may_be(new) for other in configured) == len(self._configured)
+            everywhere = sum(other.identity.matches(new) for other in configured) == len(
+                self._configured
+            )
             if one.has_leader and (
                 (new.descends_from(own) and (waited or everywhere))
                 or (new.is_later_sibling_of(own) and everywhere)

@@ -42,7 +42,7 @@ class NodeDirectory:
         """The endpoints that did not answer it."""
         self.next_survey_ms: MemberMs | None = None
         self.cluster_id = ""
-        """Empty until a node has sent its list. Nodes of older releases send none."""
+        """Empty until a node has sent its list."""
         self.reachable: tuple[str, ...] = ()
         """The learned addresses that may be used. Never includes a configured endpoint."""
         self.removed: frozenset[str] = frozenset()
@@ -128,7 +128,7 @@ class NodeDirectory:
         replaces the restored one. Raises KeyError, TypeError or ValueError if the snapshot is
         malformed."""
         listed_by = snapshot["cluster_id"]
-        # Earlier releases stored only the ID.
+        # Stored data: the state files of 0.1.0 have only the ID.
         if stored := snapshot.get("cluster") or (listed_by and {"id": listed_by}):
             self.cluster.restore(stored)
         same_cluster = self.cluster.identity.id == listed_by

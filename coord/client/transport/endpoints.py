@@ -24,8 +24,6 @@ LEAVING_MS = 3_000
 PREFERRED_RETRY_MS = 30_000
 """A client retries its preferred node after one to two times this delay. The delay is random
 because thousands of clients may have left that node together."""
-ENDPOINTS_MAX = 32
-"""Redirects add endpoints only up to this total."""
 
 
 @dataclass(slots=True)
@@ -112,11 +110,6 @@ class Endpoints:
         self._follow_directory()
         if name in self._nodes:
             self._move_to_end(name).not_before_ms = now + LEAVING_MS
-        if self._directory.enabled and not self._directory.cluster_id:
-            # Nodes of older releases send no node list, so this is the only way to learn of others.
-            for other in to:
-                if len(self._nodes) < ENDPOINTS_MAX:
-                    self._nodes.setdefault(other, _Node())
         self._move_to_front([other for other in to if other != name and other in self._nodes])
 
     def _follow_directory(self) -> None:

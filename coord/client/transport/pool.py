@@ -381,11 +381,11 @@ class ChannelPool:
             log.error("%s", cluster.problem)
 
     async def _ask(self, endpoint: str) -> Answer:
-        own, metadata = self.cluster.identity or self.cluster.expected, self._credentials.metadata
+        metadata = self._credentials.metadata
         if endpoint not in self._channels:
             self._surveyed.add(endpoint)
         try:
-            answer = await ask_node(self.channel(endpoint), metadata, own, self._survey_timeout_s)
+            answer = await ask_node(self.channel(endpoint), metadata, self._survey_timeout_s)
         except ACCESS_ERRORS:
             self.denied_survey.add(endpoint)
             raise

@@ -29,7 +29,7 @@ the further room for locks without one."""
 
 def open_any_session(txn: Transaction, command: Open) -> Outcome:
     """Handles `Open`, for a lock or for a member of a service."""
-    # An older node does not see the newer fields.
+    # The log may have fields that nodes of the entry's level did not see.
     opening = locks.normalize(txn.state, without_newer(command.opening, txn.state.feature_level))
     is_missing = opening.group not in txn.state.groups
     if opening.create and is_missing and (rejection := _create_temporary(txn, opening)):

@@ -101,7 +101,7 @@ def restore_state(
         cluster_uid="",
         ancestors=old.ancestors,
     )
-    # An older node would drop the ancestors, so it must refuse this state.
+    # The ancestors are part of that level.
     new.feature_level = max(state.feature_level, IDENTITY_LEVEL)
     new.applied = LogIndex(state.applied + 1)
     new.roster = Roster()  # The new cluster consists of the nodes that restore this backup.

@@ -42,7 +42,7 @@ def why_behind(
         unknown = since_ms is not None and group.data and successor.awaiting_report
         return "it has not reported its lag yet" if unknown else ""
     if unfit := why_unfit(group, successor.report):
-        # The slot of an older agent counts as serving even while its server is down.
+        # A slot can still count as serving while its server is down.
         primary = view.reports.get(group.slots[slot].owner, NO_REPORT).replication
         return "" if primary and primary.state is not ReplicationState.PRIMARY else unfit
     lag_ms = successor.report.lag_ms
@@ -50,7 +50,7 @@ def why_behind(
         detail = f" ({replication.detail})" if replication.detail else ""
         return f"it is {lag_ms / 1000:.1f} s behind the primary{detail}"
     owner = group.slots[slot].owner
-    # An agent that cannot restart its program is too old to examine it.
+    # Only an agent examines its standbys, and only an agent reports on restarts.
     examines = view.reports.get(owner, NO_REPORT).restart is not None
     if since_ms is not None and examines and not (force or view.succession(owner).is_known):
         return "the primary has not reported yet what its successor needs"

@@ -10,7 +10,6 @@ from typing import NamedTuple
 
 from coord.core.commands import Reasoning
 from coord.core.ids import WallMs
-from coord.core.levels import DOWNTIME_LEVEL
 from coord.core.planning.assignment import FAILOVERS
 from coord.core.planning.view import View
 from coord.core.renewal_times import UNKNOWN, RenewalTimes, shortest_gap_ms
@@ -34,7 +33,7 @@ def of_loss(
     """For an owned slot. `ending` is how its term ends, whether or not that was requested.
     `unrenewed_ms` is from the owner's release: only it knows of lost acknowledgements."""
     owner = view.state.sessions[slot.owner]
-    if view.state.feature_level < DOWNTIME_LEVEL or view.renewals is None or owner.lock:
+    if view.renewals is None or owner.lock:
         return reason
     if slot.release and slot.release.asked_index < view.noop_index:
         asked_ms = _age_ms(view, slot.release.asked_at_ms) or 0
@@ -84,7 +83,7 @@ def describe(silent_ms: int) -> str:
 
 def of_vacancy(view: View, group: Group, slot: Slot, reason: Reasoning) -> Reasoning:
     """For the grant of a vacant slot."""
-    if view.state.feature_level < DOWNTIME_LEVEL or not slot.term or group.lock:
+    if not slot.term or group.lock:
         return reason
     if slot.loss_cause in (*OUTAGES, Cause.RESTORED):
         if reason.cause not in (Cause.MANUAL, Cause.ASSERTED):

@@ -41,8 +41,7 @@ from coord.core.events import (
     TakenOver,
 )
 from coord.core.fsm.transfers import must_hold
-from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex, WallMs
-from coord.core.levels import IDENTITY_LEVEL
+from coord.core.ids import NO_SESSION, GroupName, Handle, LogIndex, MonoMs, SlotIndex
 from coord.core.locks import is_dormant, without_dormant
 from coord.core.planning import downtime, moves, not_serving, routers
 from coord.core.planning.assignment import (
@@ -530,12 +529,11 @@ class Planner:
         if left_ms > 0:
             self._wake_at(MonoMs(now_ms + min(1000, left_ms)), group.name)
             return []
-        named = view.state.feature_level >= IDENTITY_LEVEL
         command = SetPause(
             request_id="",
             group=group.name,
             paused=False,
-            until_ms=pause.until_ms if named else WallMs(0),
+            until_ms=pause.until_ms,
             at_ms=view.wall_ms,
         )
         return [Decision(command, f"{group.name}: the pause is over")]

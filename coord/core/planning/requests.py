@@ -9,7 +9,6 @@ from coord.core import failsafe
 from coord.core.commands import AskedRelease, AskRelease, Ending, Grant, Reasoning, Transfer
 from coord.core.fsm.transfers import count_slots, may_lack_data, why_ineligible_by_state
 from coord.core.ids import GroupName, MemberId, MonoMs, SlotIndex
-from coord.core.levels import LINEAGE_LEVEL
 from coord.core.planning import downtime, not_serving
 from coord.core.planning.assignment import choose, failover_command, hold_left_ms, rank_for
 from coord.core.planning.catch_up import lacking, why_behind
@@ -289,7 +288,7 @@ def _awaits_override(view: View, group: Group, owner: Session) -> bool:
     """Whether this owner may be a database that refuses to open because it could lack commits."""
     report = view.reports.get(owner.handle, NO_REPORT)
     database = bool(group.data) or report.replication is not None
-    return report.health == FAILED and database and view.state.feature_level >= LINEAGE_LEVEL
+    return report.health == FAILED and database
 
 
 def _reassign_other_slots(

@@ -3,7 +3,7 @@
 A node with a bad disk says so in every Raft message. Its speed is also measured from outside: the
 leader and its followers write the same entries at the same time, so the delay of a follower's
 acknowledgement compares directly with the leader's own sync. That and the free space in its node
-report also grade a node of an earlier release.
+report also enter its grade.
 
 Leadership moves only to a better node, and a disk that was slow keeps a bad grade for a while. So
 it does not move back and forth.

@@ -46,8 +46,6 @@ class FollowerProgress:
     window: Window = field(default_factory=Window)
     large_entry: EntrySender | None = None
     """The entry that is being sent in parts."""
-    takes_parts: bool = True
-    """False: the follower runs a release that needs every entry in one message."""
     prefers_log_to: int = 0
     """The index of a snapshot that is known to be no shortcut for this follower."""
     deferred_bytes: int = 0
@@ -92,11 +90,6 @@ class FollowerProgress:
     def record_piece(self, now_s: float, transfer: TransferPosition, size: int) -> int:
         return self.record_send(now_s, size, bulk=size, transfer=transfer)
 
-    def expect_silence(self, now_s: float) -> None:
-        """The follower cannot reply until a large message has arrived, and counts as alive until
-        then. If it is dead, the transport closes its link."""
-        self.last_contact_s = now_s + self.window.in_flight / SLOWEST_BYTES_PER_S
-
     def record_reply(self, sequence: int, now_s: float, disk_s: float = 0.0) -> Sent | None:
         """Returns the answered message. `disk_s`: the time that syncs add to an append.
 
@@ -108,8 +101,6 @@ class FollowerProgress:
         if sent is None or sent.sequence != sequence:
             return None
         self.last_contact_s = max(self.last_contact_s, min(now_s, sent.at_s + sent.queued_s))
-        if not self.window.in_flight:
-            self.last_contact_s = min(self.last_contact_s, now_s)
         self.window.record_reply(sent.at_s, now_s, disk_s if sent.size and not sent.end else 0.0)
         return sent
 
@@ -141,7 +132,6 @@ class FollowerProgress:
         self.large_entry, self.prefers_log_to = None, 0
         return True
 
-    def reconnected(self, now_s: float) -> "FollowerProgress":
-        """The progress on a new link: all in flight is lost, and the path or release may differ."""
-        contact_s = min(self.last_contact_s, now_s)
-        return FollowerProgress(contact_s, self.sequence, _repaired_at=self.sequence)
+    def reconnected(self) -> "FollowerProgress":
+        """The progress on a new link: all in flight is lost, and the path may differ."""
+        return FollowerProgress(self.last_contact_s, self.sequence, _repaired_at=self.sequence)

@@ -39,8 +39,6 @@ from coord.store.v1 import peer_pb2
 from coord.wire.commands import is_renewal, peek_roster
 
 REPLIES = ("append_reply", "vote_reply")
-OFFER_AFTER_S = 0.02
-"""By then a leader has acted on a rejection, and a small chunk has usually arrived."""
 
 
 class Replicator:
@@ -78,8 +76,6 @@ class Replicator:
         self._parts = EntryReceiver()
         self._replied: dict[NodeName, None] = {}
         """The followers whose replies in this step may have made room for more."""
-        self._offer: tuple[float, int, int] | None = None
-        """When to send `_offer_to_resume`, and the term and sequence of the rejected append."""
         self.installed: Snapshot | None = None
         """A snapshot received from the leader that is not on this node's disk yet."""
 
@@ -118,7 +114,6 @@ class Replicator:
         if led and self.core.committed:
             self.deferral.on_commit()
         self.sender.end_step()
-        self._offer_to_resume(now_s)
         self.ready.committed, self.core.committed = self.core.committed, []
 
     def _append(self, proposals: Sequence[tuple[int, bytes]]) -> None:
@@ -281,7 +276,7 @@ class Replicator:
             return
         if connected:
             self.elections.on_peer_connected()
-        self.progress[peer] = self.progress[peer].reconnected(self._clock.engine_s())
+        self.progress[peer] = self.progress[peer].reconnected()
         if self.core.is_leader():
             self.core.set_last_response(peer, self.progress[peer].last_contact_s)
             # Resume after the match index. If that is unknown, the peer's reply corrects it.
@@ -330,8 +325,6 @@ class Replicator:
             reply = peer_pb2.AppendReply(
                 reset=True, next_index=result.index + 1, conflict_term=result.raft_term
             )
-            if self._receiver.received_bytes:
-                self._offer = (self._clock.engine_s() + OFFER_AFTER_S, raft_term, append.sequence)
         else:
             self._follow(peer, raft_term, result)
             self._update_membership(result.entries)
@@ -418,7 +411,7 @@ class Replicator:
         core = self.core
         if not core.is_leader():
             is_due = self._clock.engine_s() >= core.due_s()
-            return not (is_due or self._offer) and self.elections.is_idle()
+            return not is_due and self.elections.is_idle()
         return (
             core.applied_index() == self.journal.last_index
             and not (self.transferee or self.sender.sends_ahead or self.deferral.peers)
@@ -545,7 +538,6 @@ class Replicator:
         self._check_rollback(raft_term, chunk.acked_index)
         validation.check_snapshot(self.journal, self._known_committed(), chunk)
         self._follow(peer, raft_term, None)
-        self._offer = None
         reply = peer_pb2.AppendReply(sequence=chunk.sequence)
         if not validation.needs_snapshot(self.journal, self.core.commit_index(), chunk):
             self._receiver.reset()
@@ -557,17 +549,6 @@ class Replicator:
                 self._install(snapshot)
                 reply.success, reply.next_index = True, snapshot.index + 1
         self._send(peer, append_reply=reply)
-
-    def _offer_to_resume(self, now_s: float) -> None:
-        """A leader of an earlier release answers a rejection with the snapshot's first MiB. On a
-        slow link it loses its term before the reply tells it where to continue, so reply ahead."""
-        if self._offer is None or now_s < self._offer[0]:
-            return
-        (_, raft_term, rejected), self._offer = self._offer, None
-        if raft_term == self._term() and (leader := self.core.leader()):
-            received = self._receiver.received_bytes
-            reply = peer_pb2.AppendReply(sequence=rejected + 1, snapshot_bytes=received)
-            self._send(leader, append_reply=reply)
 
     def _install(self, snapshot: Snapshot) -> None:
         validation.reset_to_snapshot(self.journal, snapshot)

@@ -75,9 +75,7 @@ class Sender:
     ) -> list[tuple[int, bytes]]:
         """The proposals to append now, from these and earlier ones. `voters` are the other ones."""
         admitted = []
-        if self._held and quorum <= 1 + sum(
-            self._holds(peer) or not progress.takes_parts for peer, progress in voters.items()
-        ):
+        if self._held and quorum <= 1 + sum(map(self._holds, voters)):
             admitted.append(self._held.popleft())
             self._ahead = {}
         for proposal in proposals:
@@ -125,8 +123,6 @@ class Sender:
         least one message."""
         before = progress.sequence
         urgent, progress.deferred_bytes = self._urgent_bytes + progress.deferred_bytes, 0
-        if progress.last_contact_s > self._clock.engine_s():  # See `expect_silence`.
-            self.core.set_last_response(peer, progress.last_contact_s)
         if self.core.next_index(peer) > self._journal.last_index and not self._held:
             progress.large_entry = None
             if heartbeat:
@@ -158,9 +154,6 @@ class Sender:
         if self.core.match_index(peer) >= transfer.index:
             if self._transfers.get(peer) is transfer:
                 del self._transfers[peer]
-        elif isinstance(transfer, EntrySender) and not reply.HasField("part_bytes"):
-            if reply.success:
-                progress.takes_parts, progress.large_entry = False, None
         else:
             received = reply.part_bytes or reply.snapshot_bytes
             if isinstance(transfer, EntrySender):
@@ -186,8 +179,7 @@ class Sender:
             is_urgent = _is_urgent(entry[0])
             if not window.room and not (urgent and is_urgent):
                 return
-            is_large = not is_urgent and len(entry[0]) > max(window.room, MIN_BYTES)
-            if is_large and progress.takes_parts:
+            if not is_urgent and len(entry[0]) > max(window.room, MIN_BYTES):
                 progress.large_entry = EntrySender(entry)
                 break
             limit = min(window.room + urgent, PIECE_BYTES)
@@ -196,17 +188,13 @@ class Sender:
             )
             now_s = self._clock.engine_s()
             sequence = progress.record_send(now_s, size, bulk=max(0, size - urgent))
-            if is_large:
-                progress.expect_silence(now_s)
             self._send_append(peer, sequence, entries)
             urgent, next_index = max(0, urgent - size), next_index + len(entries)
             self.core.set_next_index(peer, next_index)
 
     def _ahead_for(self, peer: NodeName, progress: FollowerProgress) -> EntrySender | None:
         """The request to send ahead, for a follower that has been sent the whole log."""
-        if not (self._held and progress.takes_parts):
-            return None
-        if self.core.next_index(peer) <= self._journal.last_index:
+        if not self._held or self.core.next_index(peer) <= self._journal.last_index:
             return None
         if peer not in self._ahead:
             self._ahead[peer] = EntrySender((COMMAND + self._held[0][1], NOT_APPENDED, 0))

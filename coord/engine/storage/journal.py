@@ -21,7 +21,6 @@ import logging
 from typing import overload
 
 from coord.engine.storage import sync_record
-from coord.engine.storage.files import replace_file
 from coord.engine.storage.segments import (
     AT,
     ENTRY,
@@ -63,12 +62,12 @@ log = logging.getLogger("coord.engine")
 ABSTAINING = "abstaining"
 """This file exists from the discovery of a loss until a leader has refilled the log."""
 MARKER = "diverged"
-"""No release starts on a directory with this file; see `daemon.quarantine`."""
+"""No node starts on a directory with this file; see `daemon.quarantine`."""
 NO_DOWNGRADE = (
     b"this node has lost acknowledged entries and must not vote. Start it with coord 0.2.0 or "
     b"later, which removes this file when a leader has refilled the log\n"
 )
-"""The marker of an abstaining node. It stops only the releases that cannot abstain."""
+"""Stored data: the marker that releases up to 0.7.0 wrote while abstaining. It stops no start."""
 ABSTENTION_REMEDY = (
     "That needs a majority of the voters without this node, so start the others. If there can be "
     "no such majority, run `coordctl backup save --stale`, and restore that backup"
@@ -391,7 +390,7 @@ class Journal:
         """Moves to a term in which this node has promised nothing, and waits for an entry of it.
 
         The lost data may include a vote, and a leader of the old term still counts the lost
-        entries as this node's. The new term makes that leader step down, whatever its release. Its
+        entries as this node's. The new term makes that leader step down. Its
         successor is elected without this node, so it has every committed entry, and they all come
         before the first entry of its term.
         """
@@ -400,9 +399,6 @@ class Journal:
             self._disk.sync(ABSTAINING)
             self._disk.sync_names()
             self.setCurrentTerm(max(self._term, self._record.term) + 1, None)
-        if MARKER not in self._disk.names():
-            # A torn marker would stop this release too.
-            replace_file(self._disk, MARKER, NO_DOWNGRADE)
         self.abstaining, self._refill_term = True, self._term
         log.error(
             "this node has lost acknowledged entries, and abstains from elections until a leader "

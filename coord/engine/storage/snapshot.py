@@ -16,13 +16,11 @@ from hashlib import sha256
 from coord.engine.storage.files import replace_file
 from coord.errors import StorageError
 from coord.interfaces import Disk
-from coord.wire.states import stored_feature_level
 
 NAME = "snapshot"
 NEW = "snapshot.new"
 FORMAT = 3
-"""2 adds `nodes`. 3 has the same layout, and a state with a feature level: releases that do not
-check that level would drop the fields they do not know."""
+"""Stored snapshots of formats 1 and 2 have the same layout. Those of 1 have no `nodes`."""
 
 _MAGIC = b"\x89cS\n"
 _HEAD = struct.Struct("<4sHQQQQIQ")
@@ -69,7 +67,7 @@ class SnapshotStore:
         """Durable on return. Raises StorageError if the disk fails; the old one stays intact."""
         head = _HEAD.pack(
             _MAGIC,
-            _format_of(snapshot),
+            FORMAT,
             snapshot.index,
             snapshot.raft_term,
             snapshot.previous_index,
@@ -91,13 +89,6 @@ class SnapshotStore:
                 "one is intact. Check the disk's health and free space",
                 file=NEW,
             ) from error
-
-
-def _format_of(snapshot: Snapshot) -> int:
-    """The lowest that fits, so that a node can be downgraded for as long as possible."""
-    if stored_feature_level(snapshot.payload):
-        return FORMAT
-    return 2 if snapshot.nodes else 1
 
 
 def _decode(data: bytes) -> Snapshot:

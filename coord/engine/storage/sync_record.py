@@ -8,7 +8,7 @@ was acknowledged, and never more than is durable.
 The record is overwritten in place, so a power loss can destroy it. But the journal is complete at
 that moment: a power loss tears the journal or the record, never both.
 
-Earlier releases ignore the file. A record that they left behind is still true, but covers less.
+Stored data: 0.1.0 wrote no record. One that it left behind is still true, but covers less.
 """
 
 import struct

@@ -17,7 +17,7 @@ from coord.engine.transport.fragments import FragmentSender, is_bulk
 from coord.store.v1 import peer_pb2
 
 FRAME_BYTES = 8 << 20
-"""Twice the largest batch of log entries that an earlier release sends (4 MiB)."""
+"""The frame limit after the handshake. It is the same on all nodes."""
 HELLO_BYTES = 4096
 """The frame limit during the handshake: many times the size of any hello or refusal."""
 UNSENT_BYTES = 4 * FRAME_BYTES
@@ -60,8 +60,6 @@ class Link(asyncio.Protocol):
         self.established: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
         """Resolves to True when the link is ready, or to False if it is lost before that."""
         self.closed = asyncio.Event()
-        self.takes_fragments = False
-        """The other side's release knows them."""
         self.has_received = False
         self.silent_ticks = 0
         self.sent_since_tick = False
@@ -81,7 +79,7 @@ class Link(asyncio.Protocol):
         """Queues a frame; those of one loop iteration are written together, or now with `flush`.
         False: the link is closed, or was just aborted because the peer does not keep up."""
         frame = envelope.SerializeToString()
-        if not (self.takes_fragments and is_bulk(envelope, len(frame))):
+        if not is_bulk(envelope, len(frame)):
             return self._write(frame, flush)
         self._fragments.add(frame)
         self._send_fragments()

@@ -395,7 +395,6 @@ class PeerLinks:
             link.abort()
         else:
             link.peer, link.incarnation = peer, hello.incarnation
-            link.takes_fragments = hello.fragments
             if link.dialed is None:
                 link.send(self._hello_for(peer))
             else:
@@ -433,10 +432,7 @@ class PeerLinks:
                 "`peer` addresses"
             )
         # A node that has a configuration from the log sends no digest.
-        digests = {hello.config_digest, own.config_digest} - {b""}
-        if hello.nodes_digest and own.nodes_digest:
-            digests = {hello.nodes_digest, own.nodes_digest}
-        if len(digests) > 1:
+        if len({hello.nodes_digest, own.nodes_digest} - {b""}) > 1:
             return (
                 f"the configurations of {self.name} and {peer} differ in settings that must be "
                 "equal on all nodes"

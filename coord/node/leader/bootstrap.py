@@ -10,9 +10,7 @@ from coord.core.ids import (
 )
 from coord.core.levels import (
     FEATURE_LEVEL,
-    IDENTITY_LEVEL,
-    RECEIPT_LEVEL,
-    RECORDED_LEVEL,
+    MIN_LEVEL,
     required_level,
     without_newer,
 )
@@ -36,9 +34,11 @@ class LevelRaiser:
         self._cluster_uid = cluster_uid
         self._receipt_key = receipt_key
         self._retry = Retry()
+        self.min_level = MIN_LEVEL
+        """The level that needs no peer's report. No leader serves below it."""
         self.peer_levels: dict[NodeName, int] = {}
         """The feature level that each connected peer has reported. A missing peer counts as 0,
-        because it may return with an older version."""
+        because it may return with the previous release."""
 
     def propose_due(self, state: State, now_ms: int) -> None:
         """Enables the newest rules that all nodes, voting or not, are known to support, and
@@ -47,12 +47,10 @@ class LevelRaiser:
             return
         peers = self._engine.status().peers
         level = min([FEATURE_LEVEL, *(self.peer_levels.get(peer.name, 0) for peer in peers)])
-        level = max(level, state.feature_level)
-        needs_uid = level >= IDENTITY_LEVEL and not state.settings.cluster_uid
-        uid = self._cluster_uid if needs_uid else ""
-        if uid or (level >= RECORDED_LEVEL and level > state.feature_level):
-            key = self._receipt_key if level >= RECEIPT_LEVEL else b""
-            command = RaiseLevel(level=level, cluster_uid=uid, receipt_key=key)
+        level = max(level, self.min_level, state.feature_level)
+        uid = "" if state.settings.cluster_uid else self._cluster_uid
+        if uid or level > state.feature_level:
+            command = RaiseLevel(level=level, cluster_uid=uid, receipt_key=self._receipt_key)
             self._retry.propose(self._proposer, command, now_ms)
 
 
@@ -85,8 +83,8 @@ class Bootstrap:
         return bool(levels) and state.feature_level >= min(levels.values())
 
     def propose_due(self, state: State, now_ms: int, deadline_ms: int) -> bool:
-        """Proposes the cluster settings and new configured groups. True: not applied yet.
-        Until the deadline, it also waits for a feature level that they need."""
+        """Proposes the cluster settings, new configured groups and the minimum level. True: not
+        applied yet. Until the deadline, it also waits for a higher level that they need."""
         settings = without_newer(self._settings, state.feature_level)
         is_incomplete = settings != self._settings and not state.settings.cluster_id
         if is_incomplete and now_ms < deadline_ms:
@@ -106,7 +104,8 @@ class Bootstrap:
             command = InitCluster(settings=settings, groups=ready, at_ms=self._clock.now_ms())
             self.retry.propose(self._proposer, command, now_ms)
             return True
-        if new and not state.sessions and now_ms < deadline_ms:
+        awaits_level = new and not state.sessions and now_ms < deadline_ms
+        if awaits_level or state.feature_level < self._levels.min_level:
             self.retry = Retry()
             self._levels.propose_due(state, now_ms)
             return True

@@ -48,7 +48,6 @@ from coord.core.ids import (
 )
 from coord.core.leases import LeaseClock
 from coord.core.levels import (
-    DOWNTIME_LEVEL,
     FEATURE_LEVEL,
 )
 from coord.core.planning.assignment import ended_holds
@@ -333,8 +332,7 @@ class Leadership:
         if slot.starting and (slot.owner, slot.term) == (session.handle, term):
             if since_ms is None:
                 since_ms = now_ms - self.view(state).age_ms(slot.granted_at_ms)
-            if state.feature_level >= DOWNTIME_LEVEL:
-                outage_ms = self._outage_ms(slot, measured_ms=now_ms - since_ms)
+            outage_ms = self._outage_ms(slot, measured_ms=now_ms - since_ms)
             self._serving.on_taken(session)
             if is_urgent(state, session):
                 self._batch.urgency.set()
@@ -539,8 +537,7 @@ class Leadership:
         renew = replace(
             self._batch.command(), progress=self._progress.take(state, self.members.reports)
         )
-        at_ms = self._node.clock.now_ms() if state.feature_level >= DOWNTIME_LEVEL else WallMs(0)
-        for part in _split_renewal(renew, at_ms):
+        for part in _split_renewal(renew, self._node.clock.now_ms()):
             if not self._node.proposer.propose(part):
                 return
 

@@ -14,8 +14,8 @@ from coord.engine.interface import Engine, LeadershipCheck
 from coord.node.leader.proposer import Origin
 
 READ_BIT = 1 << 59
-"""Set in the token of a read barrier that needs no entry, and in no other token of any release. A
-leader of an earlier release, or one that is not active yet, commits an entry all the same."""
+"""Set in the token of a read barrier that needs no entry, and in no other token. A leader that is
+not active yet commits an entry all the same."""
 CHECKS_MAX = 10_000
 """Beyond this many, the oldest check is dropped, and its reads are sent again."""
 

@@ -14,7 +14,6 @@ from coord.config.timing import DRIFT_MIN_PPM
 from coord.core.commands import Configure, ConfiguredGroup
 from coord.core.fsm.admin import spec_from_file
 from coord.core.fsm.configure import longest_lease
-from coord.core.levels import CONFIGURE_LEVEL
 from coord.core.spec import LEASE_MIN_MS, LONGEST_MS
 from coord.core.state import Settings
 from coord.core.warnings import ClusterCode, StatusWarning
@@ -82,7 +81,6 @@ class ConfigurationHandlers:
             groups=tuple(map(group_from_proto, request.groups)),
             **self._submitter.common_fields("configure", request, call),
         )
-        self._check_level()
         _check_settings(command.settings, self._coordinator.state.settings)
         self._check_groups(command.groups)
         state = await self._submitter.submit(command, call, dry_run=request.dry_run)
@@ -94,19 +92,6 @@ class ConfigurationHandlers:
             warnings = await check.after_settings(state, names, dry_run=request.dry_run)
         return admin_pb2.ApplyConfigResponse(
             header=self._headers.now(), successor_warnings=warnings
-        )
-
-    def _check_level(self) -> None:
-        """An older node would stop at the log entry, because it cannot decode it."""
-        if self._coordinator.state.feature_level >= CONFIGURE_LEVEL:
-            return
-        levels = {report.node: report.feature_level for report in _live_reports(self._coordinator)}
-        nodes = self._coordinator.roster.nodes
-        old = [node.name for node in nodes if levels.get(node.name, 0) < CONFIGURE_LEVEL]
-        remedy = f"upgrade or start {', '.join(old)} first" if old else "try again in a moment"
-        raise Conflict(
-            f"a configuration can be applied only once every node has run with feature level "
-            f"{CONFIGURE_LEVEL}: {remedy}. Until then, `coordctl group set` changes a group"
         )
 
     def _check_groups(self, groups: tuple[ConfiguredGroup, ...]) -> None:

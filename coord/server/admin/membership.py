@@ -138,19 +138,11 @@ class MembershipHandlers:
         await _retry(f"{action} {name}", attempt, call.timeout_ms)
 
     def _current_roster(self) -> Roster:
-        """The current configuration, with the incarnations that nodes report. Raises Conflict."""
+        """The current configuration, with the incarnations that nodes report."""
         roster, reports = (
             self._coordinator.roster,
             recent_reports(self._coordinator, scaled(SILENT_MS)),
         )
-        outdated = [
-            name for name, report in reports.items() if report.feature_level < MEMBERSHIP_LEVEL
-        ]
-        if outdated:
-            raise Conflict(
-                f"{', '.join(sorted(outdated))} cannot apply membership changes: upgrade every "
-                f"node first"
-            )
         nodes = tuple(
             replace(node, incarnation=node.incarnation or reports[node.name].incarnation)
             if node.name in reports
@@ -253,7 +245,7 @@ def _node_from_request(request: admin_pb2.AddNodeRequest, existing: Node) -> Nod
         field: getattr(request, field) or getattr(existing, field) for field in _ADDRESS_FIELDS
     }
     for field, address in fields.items():
-        # Only what the request gives: an earlier release may have stored a wildcard.
+        # Only what the request gives: a stored roster may have a wildcard.
         host, _ = split_host_port(getattr(request, field), keep_brackets=True)
         if is_wildcard(host):
             raise InvalidArgument(

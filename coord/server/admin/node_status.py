@@ -93,8 +93,7 @@ def _report_to_proto(report: peer_pb2.NodeReport, newest_index: int) -> types_pb
     )
     for kind, end_s in report.certificates_expire_s.items():
         node.certificates_expire[kind].seconds = end_s
-    if (offset_ms := clock_offset_ms(report)) is not None:
-        node.clock_offset.FromMilliseconds(offset_ms)
+    node.clock_offset.FromMilliseconds(clock_offset_ms(report))
     return node
 
 

@@ -13,7 +13,6 @@ from coord.api.v1 import admin_pb2, discovery_pb2, types_pb2
 from coord.core.availability import count_without_primary
 from coord.core.ids import NO_SESSION, GroupName, Handle, MemberId
 from coord.core.invariants import check
-from coord.core.levels import DIAGNOSTICS_LEVEL
 from coord.core.locks import is_dormant, without_dormant
 from coord.core.planning.explain import explain, explain_member
 from coord.core.planning.failsafe_status import list_restore_waits
@@ -401,8 +400,7 @@ def members_to_proto(state: State, group: Group, facts: FactsLookup) -> list[typ
         member_facts = facts_of[session.handle]
         if member_facts is not None:
             _add_leader_facts(live, member_facts)
-            # An older node drops changes, so what the leader has may be out of date.
-            if member_facts.diagnostics is not None and state.feature_level >= DIAGNOSTICS_LEVEL:
+            if member_facts.diagnostics is not None:
                 add_diagnostics(live, member_facts.diagnostics)
         report = member_facts.report if member_facts else NO_REPORT
         candidate = Candidate(session=session, report=report, load=len(live.slots))

@@ -8,7 +8,6 @@ from coord.api.v1 import admin_pb2
 from coord.core.commands import PutAppointment
 from coord.core.fsm.restarts import why_excluded
 from coord.core.ids import GroupName, MemberId, WallMs
-from coord.core.levels import RESTART_LEVEL
 from coord.core.restarts import Restart, RestartOptions, RestartStep
 from coord.core.schedule import Appointment, ScheduledAction
 from coord.errors import Conflict
@@ -59,7 +58,6 @@ class Restarts:
                 immediate=not (request.HasField("at") or request.HasField("delay")),
             ),
         )
-        await self._submitter.require_level(RESTART_LEVEL, "a restart")
         repeated = common["request_id"] in self._coordinator.state.requests
         steps = () if repeated and not request.dry_run else self._plan(operation, request.dry_run)
         command = PutAppointment(appointment=operation, **common)

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from coord.core.commands import Command
 from coord.core.fsm.machine import apply
 from coord.core.ids import LogIndex
-from coord.core.levels import FEATURE_LEVEL, required_level
+from coord.core.levels import FEATURE_LEVEL, MIN_LEVEL, required_level
 from coord.core.state import State
 from coord.errors import Conflict, error_from_name
 from coord.interfaces import RandomSource
@@ -44,7 +44,7 @@ class CommandSubmitter:
     async def submit(self, command: Command, call: AdminCall, *, dry_run: bool) -> State:
         """Returns the state after the command. Raises the error of a rejected command."""
         if self._coordinator.state.feature_level < FEATURE_LEVEL:  # Commands can be large.
-            await self.require_level(*required_level(command))
+            await self._require_level(*required_level(command))
         state = self._coordinator.state
         if not dry_run:
             await self._coordinator.submit(command, timeout_ms=call.timeout_ms)
@@ -57,8 +57,10 @@ class CommandSubmitter:
             raise error_from_name(outcome.error, outcome.message)
         return simulated
 
-    async def require_level(self, level: int, what: str) -> None:
+    async def _require_level(self, level: int, what: str) -> None:
         """An older node would not apply the same command, and its state would differ."""
+        if level <= MIN_LEVEL:
+            return
         if self._coordinator.state.feature_level < level:
             await self._coordinator.read_barrier()  # This node may lag.
         if self._coordinator.state.feature_level < level:

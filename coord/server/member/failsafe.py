@@ -6,7 +6,6 @@ from coord.api.v1 import failsafe_pb2
 from coord.core import failsafe
 from coord.core.commands import ReportFailsafe, ReportStopped
 from coord.core.ids import NO_SESSION, GroupName, LogIndex, MemberId, Term
-from coord.core.levels import STOP_PROOF_LEVEL
 from coord.core.state import Group, Session, State, Successor
 from coord.errors import InvalidArgument
 from coord.wire.api import duration_to_proto
@@ -57,10 +56,8 @@ def report_from_proto(
         if not getattr(report, name):
             raise InvalidArgument(f"a failsafe report needs {name}", field=name)
     record = state.groups[session.group].failsafe
-    # Without a record, some node may be too old to decode the command.
     if record is None or not failsafe.has_room(state, record, session.member):
         return None
-    stopped = report.stopped_certificates if state.feature_level >= STOP_PROOF_LEVEL else ()
     return ReportFailsafe(
         request_id=request_id,
         handle=session.handle,
@@ -71,7 +68,7 @@ def report_from_proto(
         lowest_term=Term(report.lowest_term),
         tested=LogIndex(report.tested),
         unreachable=tuple(MemberId(member) for member in report.unreachable),
-        stopped_certificates=tuple(stopped),
+        stopped_certificates=tuple(report.stopped_certificates),
     )
 
 
@@ -87,7 +84,7 @@ def stop_report(
     """None unless the stopped `certificates`, or the exit that `witness` saw, are news about the
     successor."""
     record = state.groups[group].failsafe if group in state.groups else None
-    if record is None or state.feature_level < STOP_PROOF_LEVEL:
+    if record is None:
         return None
     for entry in reversed(failsafe.provable(record)):  # Those that a former primary knows first.
         if entry.member != member or entry.stopped:

@@ -10,8 +10,6 @@ from typing import Final
 
 from coord.api.v1 import member_pb2
 from coord.core.commands import Release, Transfer
-from coord.core.levels import DOWNTIME_LEVEL
-from coord.core.state import State
 from coord.wire.api import NUMBER_MAX, duration_from_proto
 
 BATCH_MAX: Final = 32
@@ -19,10 +17,10 @@ BATCH_MAX: Final = 32
 its entry is then still small enough to be sent at once (`engine.raft.sending`)."""
 
 
-def decode_unrenewed(state: State, request: member_pb2.Released) -> int:
+def decode_unrenewed(request: member_pb2.Released) -> int:
     """For `Release.unrenewed_ms`. A wrong value must not keep the slot from being released."""
     age_ms = duration_from_proto(request.unrenewed_for)
-    return age_ms if 0 < age_ms <= NUMBER_MAX and state.feature_level >= DOWNTIME_LEVEL else 0
+    return age_ms if 0 < age_ms <= NUMBER_MAX else 0
 
 
 class ReleaseBatcher:

@@ -5,18 +5,15 @@ generators with a fixed seed give every process the same ids. If nothing else do
 first to use its answer gets the session (see `coord.core.claims`).
 
 A lock's holder works without using its answer first. So only the copy that opened the session gets
-it, unless its request id is known to be random, which makes every copy a retry.
+it, unless its request id is declared to be random, which makes every copy a retry.
 """
 
-import re
 from itertools import takewhile
 from operator import attrgetter
 
 from coord.core.claims import is_alias, is_in_use
 from coord.core.commands import Open
 from coord.core.ids import NO_SESSION, SessionId
-from coord.core.levels import CLAIM_LEVEL
-from coord.core.locks import is_unmarked_use
 from coord.core.state import Opening, Outcome, Session, State
 from coord.errors import AlreadyExists, SessionLost
 
@@ -56,15 +53,6 @@ def _is_last_accepted(state: State, command: Open) -> bool:
     )
 
 
-def is_sdk_lock(opening: Opening, request_id: str) -> bool:
-    """Whether the request has exactly the form that the SDK and `coordctl lock` give it. In every
-    release, their request ids are 128 bits from the operating system's random source, but before
-    0.5.0 they do not declare that."""
-    # Every release that sets `lock` also names its host clock.
-    has_form = is_unmarked_use(opening) and bool(opening.host_clock or not opening.lock)
-    return has_form and re.fullmatch("[0-9a-f]{32}", request_id) is not None
-
-
 def check_same_process(
     state: State, found: Session | Opening, opening: Opening, *, is_retry: bool
 ) -> None:
@@ -83,8 +71,8 @@ def check_same_process(
         )
 
 
-def id_for_copy(state: State, found: Session | Opening, opening: Opening) -> SessionId:
+def id_for_copy(found: Session | Opening, opening: Opening) -> SessionId:
     """The session id with which this copy of a request is answered."""
-    if found.id == opening.id or found.lock or state.feature_level < CLAIM_LEVEL:
+    if found.id == opening.id or found.lock:
         return found.id
     return SessionId(found.id + opening.id)

@@ -186,7 +186,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
             header=self._headers.with_nodes(),
             data=group.data,
             heirs=group.heirs,
-            lineage=lineage if self._sessions.records_lineage else None,
+            lineage=lineage,
             owner_term=owned.term if owned else 0,
             forced=owned is not None and owned.forced,
         )

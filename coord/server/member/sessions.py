@@ -32,7 +32,6 @@ from coord.core.ids import (
     Term,
     WallMs,
 )
-from coord.core.levels import LINEAGE_LEVEL
 from coord.core.state import ROUTED_SLOT, Cause, Group, Lineage, LockMode, Opening, Session, State
 from coord.errors import (
     AlreadyExists,
@@ -56,7 +55,6 @@ from coord.server.member.releases import ReleaseBatcher, decode_unrenewed
 from coord.server.member.repeated_opens import (
     check_same_process,
     id_for_copy,
-    is_sdk_lock,
     request_prefix,
     session_of_request,
 )
@@ -164,13 +162,13 @@ class SessionCommands:
             found = session_of_request(self._coordinator.state, command, outcome)
         check_owner(found)
         try:
-            is_retry = request.random_request_id or is_sdk_lock(opening, request_id)
+            is_retry = request.random_request_id
             check_same_process(self._coordinator.state, found, opening, is_retry=is_retry)
         except AlreadyExists as refusal:
             if request.withdrawn:
                 raise SessionLost("the request for a session was withdrawn") from None
             raise self._id_in_use(refusal, opening) from None
-        found = replace(found, id=id_for_copy(self._coordinator.state, found, opening))
+        found = replace(found, id=id_for_copy(found, opening))
         return found if isinstance(found, Session) else found.id
 
     def _id_in_use(self, refusal: AlreadyExists, opening: Opening) -> AlreadyExists:
@@ -264,7 +262,7 @@ class SessionCommands:
         )
         if any(term > NUMBER_MAX for _, term in pairs):
             raise InvalidArgument(f"slot_terms: a term is at most {NUMBER_MAX}", field="slot_terms")
-        age_ms = decode_unrenewed(self._coordinator.state, request)
+        age_ms = decode_unrenewed(request)
         releases = [
             Release(
                 handle=session.handle, slot=SlotIndex(slot), term=Term(term), unrenewed_ms=age_ms
@@ -326,10 +324,6 @@ class SessionCommands:
         await self._report_stopped(group, member, RELEASE_TIMEOUT_MS, witness=witness)
         return True
 
-    @property
-    def records_lineage(self) -> bool:
-        return self._coordinator.state.feature_level >= LINEAGE_LEVEL
-
     async def exchange_heirs(self, request: member_pb2.HeirsRequest) -> Group:
         """Records a group's heirs, the standbys that can be promoted without data loss.
 
@@ -341,9 +335,6 @@ class SessionCommands:
         if request.replaces_data and not request.data:
             raise InvalidArgument("replaces_data needs data", field="replaces_data")
         if request.slot_term.term:
-            if not self.records_lineage and (request.HasField("lineage") or request.replaces_data):
-                # This node may not have applied the feature level yet.
-                await self._coordinator.read_barrier()
             lineage = Lineage(
                 term=Term(request.slot_term.term),
                 sequence=request.lineage.sequence,
@@ -359,8 +350,8 @@ class SessionCommands:
                 term=Term(request.slot_term.term),
                 data=request.data,
                 heirs=tuple(MemberId(heir) for heir in request.heirs),
-                lineage=lineage if self.records_lineage and request.HasField("lineage") else None,
-                replaces_data=request.replaces_data if self.records_lineage else "",
+                lineage=lineage if request.HasField("lineage") else None,
+                replaces_data=request.replaces_data,
             )
             await self._set_promotable(command, request.session_id)
         else:

@@ -15,7 +15,6 @@ from google.protobuf import message_factory
 from google.protobuf.message import Message
 
 from coord.api.v1 import admin_pb2, discovery_pb2, member_pb2, types_pb2
-from coord.core.levels import RESTART_LEVEL
 from coord.core.planning.routers import move_allowance_ms
 from coord.errors import (
     CoordError,
@@ -58,8 +57,6 @@ LEADER_METHODS: Final = frozenset(
     }
 )
 """Forwarded to the leader."""
-FEATURE_LEVELS: Final = {"RestartGroup": RESTART_LEVEL}
-"""Below this level the leader may not know the method, so this node gives the refusal."""
 STALE_READ_METHODS: Final = frozenset(
     {"GetStatus", "GetGroup", "ListGroups", "ListMembers", "ListAppointments"}
 )
@@ -146,8 +143,7 @@ class Dispatcher:
 
     async def dispatch(self, method: str, request: Message, call: AdminCall) -> bytes:
         """The serialized response. Raises CoordError."""
-        too_new = self._coordinator.state.feature_level < FEATURE_LEVELS.get(method, 0)
-        if method not in LEADER_METHODS or self._coordinator.leading or too_new:
+        if method not in LEADER_METHODS or self._coordinator.leading:
             return await self._run_locally(method, request, call)
         allows_stale = method in STALE_READ_METHODS
         if allows_stale and (status := self._coordinator.status()).stalled and status.awaited_disks:

@@ -30,11 +30,10 @@ class Fragment(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., last: bool = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "node", "incarnation", "config_digest", "feature_level", "to", "origin", "epoch", "nodes_digest", "fragments")
+    __slots__ = ("cluster_id", "node", "incarnation", "feature_level", "to", "origin", "epoch", "nodes_digest", "fragments")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
-    CONFIG_DIGEST_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
@@ -44,14 +43,13 @@ class Hello(_message.Message):
     cluster_id: str
     node: str
     incarnation: bytes
-    config_digest: bytes
     feature_level: int
     to: str
     origin: bytes
     epoch: int
     nodes_digest: bytes
     fragments: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., config_digest: _Optional[bytes] = ..., feature_level: _Optional[int] = ..., to: _Optional[str] = ..., origin: _Optional[bytes] = ..., epoch: _Optional[int] = ..., nodes_digest: _Optional[bytes] = ..., fragments: bool = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., node: _Optional[str] = ..., incarnation: _Optional[bytes] = ..., feature_level: _Optional[int] = ..., to: _Optional[str] = ..., origin: _Optional[bytes] = ..., epoch: _Optional[int] = ..., nodes_digest: _Optional[bytes] = ..., fragments: bool = ...) -> None: ...
 
 class Refusal(_message.Message):
     __slots__ = ("reason", "removed")

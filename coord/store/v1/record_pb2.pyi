@@ -557,12 +557,6 @@ class State(_message.Message):
     sites: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, settings: _Optional[_Union[Settings, _Mapping]] = ..., applied: _Optional[int] = ..., digest: _Optional[bytes] = ..., highest_term: _Optional[int] = ..., last_handle: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., renewed_index: _Optional[_Iterable[int]] = ..., renewed_sequence: _Optional[_Iterable[int]] = ..., closed_places: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Transition, _Mapping]]] = ..., audit: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ..., seeded: _Optional[_Iterable[str]] = ..., history_groups: _Optional[_Iterable[str]] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., drills: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., quiet_ms: _Optional[int] = ..., roster: _Optional[_Union[Roster, _Mapping]] = ..., feature_level: _Optional[int] = ..., awaited: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., receipt_key: _Optional[bytes] = ..., marks: _Optional[bytes] = ..., rollback: _Optional[_Union[Audit, _Mapping]] = ..., addresses: _Optional[_Iterable[str]] = ..., sites: _Optional[_Iterable[str]] = ...) -> None: ...
 
-class StateLevel(_message.Message):
-    __slots__ = ("feature_level",)
-    FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
-    feature_level: int
-    def __init__(self, feature_level: _Optional[int] = ...) -> None: ...
-
 class Node(_message.Message):
     __slots__ = ("name", "role", "since", "incarnation", "peer", "api", "http", "zone")
     NAME_FIELD_NUMBER: _ClassVar[int]

@@ -50,7 +50,7 @@ export const isCurrent = () =>
 export const live = (group) => group.members.filter((member) => member.role !== "ROLE_UNSPECIFIED");
 export const owners = (group) => group.members.filter((member) => member.slots.length);
 export const vacant = (group) => group.slots.filter((slot) => !slot.owner);
-// For a slot's `state` or a member's `slot_state`. Older nodes send neither.
+// For a slot's `state` or a member's `slot_state`.
 export const isNotServing = (state) => state === "starting" || state === "failing";
 
 const STATES = { ok: "ok", warning: "warn", idle: "idle", no_primary: "bad", critical: "bad" };

@@ -70,7 +70,7 @@ def _start_copy(sim: FaultContext, node: SimNode, network: Network, *, moved: bo
     new = SimNode(node.name, sim.world, network, node.clock, rng, sim.options, _Unchecked(sim))
     new.disk, new.identity = node.disk.copy(), copy(node.identity)
     new.status, new.settings = node.status, node.settings
-    new.feature_level = node.feature_level
+    new.min_level = node.min_level
     new.address = "test" if moved else node.address
     new.start()
     return new

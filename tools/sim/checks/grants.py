@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Sequence
 from coord.core.commands import DeleteGroup, Open, SetPromotable, Transfer
 from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
 from coord.core.ids import NO_SESSION
-from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.state import Cause, FailoverMode, Group, LockMode, Session, Slot, State
 from coord.engine.interface import Entry
 from coord.wire.commands import decode_command
@@ -26,7 +25,6 @@ class GrantChecker:
         self.grants: Counter[str] = Counter()
         self.regrants: Counter[str] = Counter()
         """By group: grants to the session that had just been asked to release the slot."""
-        self.feature_level = 0
         self._raft_term = 0
         self._world, self._fail, self._excess_drift = world, fail, excess_drift
         self._slots: dict[str, Sequence[Slot]] = {}
@@ -37,12 +35,11 @@ class GrantChecker:
 
     def restored(self) -> None:
         """The promotable standbys stay: a restore does not change who has the data."""
-        self._slots, self.acknowledged, self.feature_level = {}, {}, 0
+        self._slots, self.acknowledged = {}, {}
         self._reserved_us = {}
 
     def applied(self, entry: Entry, events: Sequence[Event], state: State) -> None:
         """Called once for each committed entry, with the state after it."""
-        self.feature_level = state.feature_level
         if entry.raft_term != self._raft_term:  # A new leader relies on wall clocks for these.
             self._raft_term, self._reserved_us = entry.raft_term, {}
         changed = {}
@@ -149,7 +146,7 @@ def _hard_limits(state: State, group: Group, to: Session) -> Iterator[str]:
     if to.refused:
         yield "its refused session"
     owned = sum(slot.owner == to.handle for slot in group.slots)
-    if owned > to.capacity > 0 and state.feature_level >= GRANT_RULES_LEVEL:
+    if owned > to.capacity > 0:
         yield f"capacity = {to.capacity}: it now owns {owned}"
 
 

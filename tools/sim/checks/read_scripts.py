@@ -125,7 +125,7 @@ def _deposed(script: NodeScript) -> None:
 
 
 def _early_reply(script: NodeScript) -> None:
-    """A follower that offers to resume a snapshot replies to an append before that is sent."""
+    """A follower of 0.7.0 that resumes a snapshot replies to an append before that is sent."""
     old, with_it = script.leader, _minority(script)
     raft_term, progress = old.engine.leadership().raft_term, old.engine._replicator.progress
     _depose(script, with_it)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 
 from coord.core.commands import AddAuditEntry
-from coord.core.levels import FEATURE_LEVEL
+from coord.core.levels import MIN_LEVEL
 from coord.core.state import Cause
 from tools.sim.checks.vouching_script import Script, run_script
 from tools.sim.faults.membership import is_fully_redundant, replace_node
@@ -25,7 +25,7 @@ def _keep_term_without_log(script: Script) -> None:
 
 def _restart_nodes(script: Script) -> None:
     for node in script.sim.nodes:
-        node.feature_level = FEATURE_LEVEL
+        node.min_level = MIN_LEVEL
         script.restart(node)
         script.set_logging(enabled=True)
         script.run(script.session.ttl_ms / 2)
@@ -65,9 +65,9 @@ def _roll_back(script: Script) -> None:
 
 
 def _upgrade(script: Script) -> None:
-    """Until the last node is upgraded, nobody vouches, and an expiry needs no consent."""
+    """Until an upgraded node leads, nobody vouches, and an expiry needs no consent."""
     for node in (script.leader, script.voter):
-        node.feature_level = FEATURE_LEVEL
+        node.min_level = MIN_LEVEL
         script.restart(node)
         script.run(script.session.ttl_ms / 2)
         script.require_term()

@@ -139,8 +139,6 @@ def _expiry_during_upgrade(race: Script) -> None:
         race.delay(node, leader)
     silent_ms = expiry_wait_ms(session.ttl_ms, session.drift_ppm) - 0.9 * DELAY_MS
     race.wait_for("silence", lambda: leader.replica.leases.silent_ms(session.handle) > silent_ms)
-    for node in race.sim.nodes:
-        node.feature_level = FEATURE_LEVEL
     for node in followers:
         leader.replica.leader.context.levels.peer_levels[node.name] = FEATURE_LEVEL
         node.log_limit = leader.journal.last_index + 1

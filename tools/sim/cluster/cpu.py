@@ -73,7 +73,7 @@ class LimitedNode(SimNode):
         """Models `Coordinator.report`."""
         report = self.reports[self.name] = peer_pb2.NodeReport(
             node=self.name,
-            feature_level=self.feature_level,
+            feature_level=self.min_level,
             free_bytes=self.disk.free_bytes(),
             streams=len(self.waiters.streams),
             busy_with_members=self.load.busy,

@@ -8,7 +8,7 @@ from typing import Protocol
 from coord.core.commands import Command
 from coord.core.events import Answered, Event, Passed
 from coord.core.ids import LogIndex, NodeName, SessionId
-from coord.core.levels import FEATURE_LEVEL, VOUCHING_LEVEL
+from coord.core.levels import MIN_LEVEL, VOUCHING_LEVEL
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import Report
 from coord.core.receipts import KEY_BYTES
@@ -59,7 +59,7 @@ IMMEDIATE_MAX = 10
 """A node is also in a busy loop if this many in a row are due at once, and do no work."""
 SYNC_MS = 0.5
 OLD_LEVEL = 12
-"""The feature level of release 0.4.0."""
+"""The last feature level without vouching. A leader of 0.7.0 can still serve at it."""
 
 
 class NodeWatcher(Protocol):
@@ -174,8 +174,9 @@ class SimNode:
         """Later entries do not arrive, as if the leader's messages had no room for them."""
         self.misses_consent_requests = False
         is_old = options.upgrade and name in options.nodes
-        self.feature_level = OLD_LEVEL if is_old else FEATURE_LEVEL
-        """Of its release. An old node runs the same code, but must meet nothing that is newer."""
+        self.min_level = OLD_LEVEL if is_old else MIN_LEVEL
+        """The level that it records as leader. An old node runs the same code, but stands for one
+        of 0.7.0 whose cluster an absent node holds back."""
         self.snapshot_padding = b""
         """Appended to each snapshot, to make it as large as that of a real cluster."""
         self._world = world
@@ -282,6 +283,7 @@ class SimNode:
         self.replica.on_applied = lambda entry, events: self._watcher.applied(self, entry, events)
         self.replica.on_confirmed = self._check_confirmation
         self.replica.leader.context.new_planner = partial(CheckedPlanner, fail=self._watcher.fail)
+        self.replica.leader.context.levels.min_level = self.min_level
         self.replica.start()
         self.identity.join_guard.set_roster_from_log(*self.engine.roster)
 
@@ -301,7 +303,7 @@ class SimNode:
         self.empty_disk()
 
     def empty_disk(self) -> None:
-        self.feature_level = FEATURE_LEVEL
+        self.min_level = MIN_LEVEL
         self.disk = MemoryDisk(capacity_bytes=1 << 30)
 
     def _die(self) -> None:
@@ -452,13 +454,13 @@ class SimNode:
 
     def _finish(self, ready: Ready) -> None:
         effects = self.replica.finish(ready)
+        state = self.replica.state
         for peer, envelope in effects.outbox:
+            if state.feature_level < VOUCHING_LEVEL and envelope.node_message.HasField("vouching"):
+                self._watcher.fail(f"{self.name} takes part in vouching before its feature level")
             self._network.send(self.name, peer, envelope)
         if ready.must_sync or ready.committed:
             self._immediate = 0
-        state = self.replica.state
-        if state.feature_level > self.feature_level:
-            self._watcher.fail(f"{self.name} is too old for feature level {state.feature_level}")
         if state.roster.epoch > self.roster.epoch:
             self.roster = state.roster
         self.last_holders.follow(state, effects.events)
@@ -503,9 +505,7 @@ class SimNode:
     def hello(self) -> peer_pb2.Hello:
         # A real node does this whenever it applies a configuration.
         self.identity.join_guard.update_roster(self.replica.state, Roster)
-        hello = self.identity.hello()
-        hello.feature_level = self.feature_level
-        return hello
+        return self.identity.hello()
 
     def accepts_peer(self, hello: peer_pb2.Hello) -> bool:
         with CrashOnError(self):
@@ -513,9 +513,6 @@ class SimNode:
         return False
 
     def receive(self, peer: NodeName, envelope: peer_pb2.Envelope) -> None:
-        if self.feature_level < VOUCHING_LEVEL and envelope.node_message.HasField("vouching"):
-            self._watcher.fail(f"{self.name} is too old for a message about vouching from {peer}")
-            return
         if self.misses_consent_requests and envelope.node_message.vouching.HasField("ask_consent"):
             return
         if self.log_limit is not None and (append := envelope.raft.append).entries:
@@ -535,8 +532,6 @@ class SimNode:
     def link_up(self, peer: NodeName) -> None:
         def connect() -> None:
             self.replica.connected(peer)
-            level = min(self.feature_level, self._network.level_of(peer))
-            self.replica.leader.context.levels.peer_levels[peer] = level  # As a report would.
             self.replica.addresses.on_report(peer, self._network.address_of(peer))
 
         self._handle(connect)

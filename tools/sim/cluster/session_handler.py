@@ -91,7 +91,7 @@ class SessionHandler(MemberStream):
                         handle=handle,
                         slot=SlotIndex(one.slot),
                         term=Term(one.term),
-                        unrenewed_ms=decode_unrenewed(self._node.replica.state, request.released),
+                        unrenewed_ms=decode_unrenewed(request.released),
                     )
                     for one in request.released.slot_terms
                 )
@@ -210,7 +210,7 @@ class SessionHandler(MemberStream):
             check_same_process(state, session, command.opening, is_retry=True)
         except (AlreadyExists, SessionLost) as refusal:
             return refusal
-        self._answered.setdefault(session.id, id_for_copy(state, session, command.opening))
+        self._answered.setdefault(session.id, id_for_copy(session, command.opening))
         self._expected.add(session.id)
         if isinstance(session, Session):
             self.opened(session)

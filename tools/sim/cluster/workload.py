@@ -5,7 +5,6 @@ from dataclasses import replace
 
 from coord.core.commands import SetPromotable
 from coord.core.ids import MemberId, SlotIndex, Term
-from coord.core.levels import GRANT_RULES_LEVEL
 from coord.core.planning.ranking import DEGRADED, HEALTHY
 from tools.sim.cluster.member import SimMember
 from tools.sim.env.clock import SECOND
@@ -82,8 +81,6 @@ class Workload:
             member.report = replace(member.report, health=DEGRADED)
         if plan.synchronous and self._rng.happens(0.3):
             self._set_promotable(plan, member)
-        if self._checker.feature_level < GRANT_RULES_LEVEL:
-            return  # Progress is not replicated yet.
         # The lease proves that a heartbeat sent at this time or later was acknowledged.
         sent_ms = member.tracker.authority.until_ms - member.tracker.lease_ms
         for slot, term in member.primary_terms().items():

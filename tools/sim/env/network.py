@@ -29,7 +29,6 @@ class NetworkHost(Protocol):
     def alive(self) -> bool: ...
 
     address: str
-    feature_level: int
 
     @property
     def running(self) -> bool:
@@ -122,9 +121,6 @@ class Network:
 
     def address_of(self, node: NodeName) -> str:
         return self._hosts[node].address
-
-    def level_of(self, node: NodeName) -> int:
-        return self._hosts[node].feature_level
 
     def reachable(self, start: str, end: str) -> bool:
         return (start, end) not in self._blocked

@@ -20,7 +20,6 @@ from coord.core.commands import (
     SetPause,
 )
 from coord.core.ids import GroupName, MemberId, SlotIndex, Term, WallMs
-from coord.core.levels import SERVING_LEVEL
 from coord.core.planning.requests import failover, switchover
 from coord.core.schedule import Appointment
 from coord.core.state import Outcome, Router
@@ -98,7 +97,7 @@ def operator_moves_a_slot(sim: FaultContext) -> str:
 def routers_drain_slowly(sim: FaultContext) -> str:
     """Two routers register, and a move follows. Each then drains, leaves or just expires."""
     leader, name = sim.leader(), _pick_group(sim)
-    if leader is None or leader.replica.state.feature_level < SERVING_LEVEL:
+    if leader is None:
         return ""
     state = leader.replica.state
     term = state.groups[name].slots[0].term if name in state.groups else Term(0)

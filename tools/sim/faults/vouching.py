@@ -3,7 +3,7 @@
 from functools import partial
 
 from coord.core.ids import SlotIndex
-from coord.core.levels import FEATURE_LEVEL
+from coord.core.levels import MIN_LEVEL
 from coord.core.planning.requests import failover
 from coord.core.state import Session
 from coord.errors import Rejected
@@ -81,12 +81,12 @@ def kill_primary_and_fail_over_now(sim: FaultContext) -> str:
 
 
 def upgrade_node(sim: FaultContext) -> str:
-    old = [node for node in sim.nodes if node.feature_level < FEATURE_LEVEL and node.running]
+    old = [node for node in sim.nodes if node.min_level < MIN_LEVEL and node.running]
     if not old:
         return ""
     node = sim.rng.one_of(old)
     node.crash(power=False)
-    node.feature_level = FEATURE_LEVEL
+    node.min_level = MIN_LEVEL
     sim.later(0.1, 1, node.start)
     return f"{node.name} is upgraded"
 

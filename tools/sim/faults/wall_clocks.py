@@ -85,8 +85,6 @@ def _send_reports(sim: FaultContext, then: Callable[[], None]) -> None:
 
 
 def _report(node: SimNode) -> peer_pb2.Envelope:
-    report = peer_pb2.NodeReport(
-        role=node.engine.status().role.value, feature_level=node.feature_level
-    )
+    report = peer_pb2.NodeReport(role=node.engine.status().role.value, feature_level=node.min_level)
     node.replica.cluster_clock.add_to_report(report)
     return peer_pb2.Envelope(node_message=peer_pb2.NodeMessage(node_report=report))

@@ -44,7 +44,7 @@ def any_incarnation_vouches(patches: Patches) -> None:
     patches.replace(Exchange, "_votes_among", lambda self, voters_id: voters_id == self._voters.id)
 
 
-@mutant("no node is asked to vouch before all are upgraded", disk_check="upgrade")
+@mutant("no node is asked to vouch before the cluster has that level", disk_check="upgrade")
 def old_nodes_asked(patches: Patches) -> None:
     patches.replace(exchange, "VOUCHING_LEVEL", 0)
 
