@@ -6,3 +6,5 @@ lint:
     - RPC_RESPONSE_STANDARD_NAME
 breaking:
   use: [WIRE_JSON]
+  # The other formats store only numbers, which tests/releases/test_formats.py compares.
+  ignore: [coord/store]

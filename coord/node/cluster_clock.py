@@ -70,6 +70,8 @@ class ClusterClock:
             )
 
     def receive(self, peer: NodeName, report: peer_pb2.NodeReport, *, from_leader: bool) -> None:
+        if not report.clock_periods:
+            return
         steady_ms = self._steady_ms()
         self._peer_offsets_ms[peer] = report.wall_ms - steady_ms
         theirs = Timeline(

@@ -61,14 +61,9 @@ def test_save_and_inspect_say_that_it_may_be_stale(save, coordctl):
     assert json.loads(coordctl("backup", "inspect", str(FILE), "-o", "json").stdout)["stale"]
 
 
-def test_a_confirmed_state_from_an_older_node_is_preferred(save):
-    result = save(reply("n1", 50, 1), reply("n2", 40), "--stale")
-    assert (header()["stale"], header()["applied_index"], result.stderr) == (False, 40, "")
-
-
 def test_a_node_that_could_not_be_compared_is_named(save, second_node):
     warnings = " ".join(save(reply("n1", 5, 1), NO_MAJORITY, "--stale").stderr.split())
-    assert f"{second_node.endpoint} was not compared: a node of an older release" in warnings
+    assert f"{second_node.endpoint} was not compared: node 'n2' got no" in warnings
 
 
 def test_nodes_of_different_clusters_are_not_compared(save):

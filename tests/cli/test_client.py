@@ -200,18 +200,8 @@ def test_only_the_log_can_reject_a_request_after_a_lost_answer(
     assert second.message in result.stderr
 
 
-@pytest.mark.parametrize(
-    "reply",
-    [
-        Unavailable(
-            "node 'n1' reaches no majority of the cluster; nothing was changed: try another"
-        ),
-        Unavailable("the leader 'n1' was lost before it answered"),
-        grpc.StatusCode.INTERNAL,
-    ],
-)
-def test_old_nodes_and_reset_streams_leave_the_outcome_unknown(coordctl, node, reply) -> None:
-    node.responses["Pause"] = reply
+def test_a_reset_stream_leaves_the_outcome_unknown(coordctl, node) -> None:
+    node.responses["Pause"] = grpc.StatusCode.INTERNAL
     result = coordctl("pause", "payments", "--timeout", "200ms")
     assert result.exit_code == 5
     assert "nothing was changed" not in result.stderr
@@ -234,12 +224,6 @@ def test_a_current_answer_is_preferred_to_a_stale_one(coordctl, node, second_nod
     both = f"{node.endpoint},{second_node.endpoint}"
     assert "payments" in coordctl("group", "list", "-e", both).stdout
     assert coordctl("group", "list").stdout == "!! cut off\nThe groups are not known yet.\n"
-
-
-def test_an_older_nodes_stale_answer_is_recognized_by_its_warning(coordctl, node) -> None:
-    group = {"name": "g", "slots": [{"owner": "a"}], "warnings": ["no leader answers: ..."]}
-    node.responses["ListGroups"] = admin_pb2.ListGroupsResponse(groups=[group])
-    assert coordctl("group", "list").stdout.endswith("unknown: no leader\n")
 
 
 @pytest.mark.parametrize("option", ["--token ", "--token="])

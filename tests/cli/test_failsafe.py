@@ -9,7 +9,8 @@ from coord.errors import Conflict
 
 
 @pytest.mark.parametrize("verb", ["create", "set"])
-def test_failsafe_is_not_sent_to_nodes_that_would_ignore_it(coordctl, node, verb):
+def test_a_setting_is_not_sent_to_nodes_that_would_ignore_it(coordctl, node, verb, monkeypatch):
+    monkeypatch.setattr("coord.cli.commands.group.MIN_LEVEL", FAILSAFE_LEVEL - 1)
     node.responses["GetStatus"] = admin_pb2.GetStatusResponse(
         quorum=True,
         nodes=[
@@ -43,6 +44,7 @@ def test_group_show_lists_the_successors(coordctl, node, golden):
                 {"id": "b", "role": "ROLE_STANDBY", "state": "live"},
             ],
             "warnings": [f"would not survive an outage of the nodes: {reason}"],
+            "warning_details": [{"code": "failsafe_exposed"}],
             "failsafe": {
                 "state": "exposed",
                 "reason": reason,
@@ -55,7 +57,7 @@ def test_group_show_lists_the_successors(coordctl, node, golden):
     )
     golden("group-show-failsafe", coordctl("group", "show", "payments").stdout)
     group = node.responses["GetGroup"].group
-    group.warnings[0] = group.warning_details.add(code="failsafe_exposed", message="noise").message
+    group.warnings[0] = "noise"
     assert "(see the warning above)" in coordctl("group", "show", "payments").stdout
 
 

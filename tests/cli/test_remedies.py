@@ -6,7 +6,7 @@ from pathlib import Path
 from coord.api.v1 import admin_pb2
 from coord.cli.commands.status import format_status
 from coord.manual.remedies import read_remedies
-from coord.wire.warnings import add_missing_details
+from tests.support.statuses import complete
 
 
 def test_codes_of_one_section_print_it_once(coordctl):
@@ -31,7 +31,7 @@ def test_status_names_only_declared_codes_in_the_command():
     status = admin_pb2.GetStatusResponse(
         quorum=True, warnings=codes, warning_details=[{"code": code} for code in codes]
     )
-    add_missing_details(status)
+    complete(status)
     assert "   What to do: coordctl help no_standby unknown" in format_status(status)
     assert [one.remedy.removeprefix("coordctl help ") for one in status.warning_details] == [
         "no_standby",

@@ -12,7 +12,7 @@ from tests.support.cli.fake_node import FakeNode
 
 
 def status(index, term=1, **nodes):
-    """Build a status response. Each node is (log index, digest), or None if unreachable."""
+    """Build a status response. Each node is (checkpoint, digest), or None if unreachable."""
     slot = types_pb2.Slot(term=term, owner="a")
     return admin_pb2.GetStatusResponse(
         header=types_pb2.ResponseHeader(applied_index=index),
@@ -20,7 +20,7 @@ def status(index, term=1, **nodes):
         groups=[types_pb2.Group(name="payments", slots=[slot])],
         nodes=[
             types_pb2.Node(
-                name=name, role="follower", applied_index=position[0], digest=position[1]
+                name=name, role="follower", state_index=position[0] + 100, state_digest=position[1]
             )
             if position
             else types_pb2.Node(name=name, role="unreachable")
@@ -53,7 +53,7 @@ def test_divergence_is_detected_across_polls(coordctl, node) -> None:
         status(12, n1=(12, "y"), n2=(9, "DIFFERENT")),
     )
     assert code == 1
-    assert report["violations"] == ["n1 and n2 differ in their state at log index 9"]
+    assert report["violations"] == ["n1 and n2 differ in their state at log index 109"]
 
 
 def test_a_term_that_goes_back_is_found(coordctl, node) -> None:

@@ -11,7 +11,7 @@ from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.daemon.local import LocalCluster, Place
 from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import restart_node, run_from
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -90,10 +90,10 @@ async def test_a_node_with_a_zeroed_block_abstains_until_it_is_refilled(tmp_path
         await status_with(cluster, "n2", has_group("kept"))
 
 
-async def test_a_node_can_be_downgraded_only_after_a_leader_has_refilled_it(tmp_path):
-    release = next(release for release in RELEASES if release.commit == "86be2ee")
-    old = run_from(release.installed)
-    cluster = LocalCluster(tmp_path / "cluster", places=[old, old, Place()])
+async def test_a_node_that_abstains_under_the_previous_release_is_refilled_under_this_one(tmp_path):
+    cluster = LocalCluster(
+        tmp_path / "cluster", places=[Place(), Place(), run_from(PREVIOUS.installed)]
+    )
     async with asyncio.timeout(90), cluster:
         await create_group(cluster, "kept")
         await status_with(cluster, "n3", has_group("kept"))
@@ -104,14 +104,12 @@ async def test_a_node_can_be_downgraded_only_after_a_leader_has_refilled_it(tmp_
         await eventually(lambda: "abstains from elections" in log.read_text())
         await eventually(lambda: cluster.status("n3"))  # It has replaced its damaged journal.
         await cluster.kill("n3")
-        cluster.nodes["n3"].place = old
-        assert await exit_code(cluster, "n3") == 2
-        assert "0.2.0 or later" in " ".join(log.read_text().split())
+        assert (data(cluster, "n3") / "diverged").exists()
 
         cluster.nodes["n3"].place = Place()
         await asyncio.gather(cluster.start("n2"), cluster.start("n3"))
         await eventually(lambda: "votes again" in log.read_text())
-        await restart_node(cluster, "n3", old)
+        assert not (data(cluster, "n3") / "diverged").exists()
         await status_with(cluster, "n3", has_group("kept"))
 
 

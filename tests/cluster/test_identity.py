@@ -10,13 +10,12 @@ import pytest
 
 import coord
 from coord.client.transport import survey
-from coord.core.levels import IDENTITY_LEVEL
-from coord.daemon.local import LocalCluster, Place, spawn
+from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Conflict, Unavailable
 from tests.support.agent.group import AgentGroup
 from tests.support.cluster.restore import SETTINGS
-from tests.support.releases.installations import restart_node, run_from
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.installations import run_from
+from tests.support.releases.recordings import PREVIOUS
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -179,24 +178,6 @@ async def test_a_rebuilt_cluster_is_refused_until_it_is_named(own, tmp_path):
             assert sorted(await members(own)) == ["a", "b"]
 
 
-async def test_a_member_stores_the_uid_that_an_upgrade_gives_its_cluster(tmp_path):
-    without_uid = [release for release in RELEASES if release.level < IDENTITY_LEVEL]
-    old = run_from(without_uid[-1].installed)
-    file = tmp_path / "member.json"
-    settings = (
-        '[timing]\nlease_default = "30s"\nheartbeat = "200ms"\n[[group]]\nname = "payments"\n'
-    )
-    async with (
-        LocalCluster(tmp_path / "own", nodes=1, settings=settings, places=[old]) as cluster,
-        coord.Member("payments", "a", endpoints=cluster.endpoints, state_file=file) as member,
-    ):
-        term = (await member.until_primary()).term
-        await restart_node(cluster, "n1", Place())
-        uid = (await identity(cluster)).partition("/")[2]
-        await eventually(lambda: uid in file.read_text())
-        assert member.term() == term
-
-
 async def test_a_follower_that_outlives_its_cluster_keeps_nobody_from_the_restored_one(tmp_path):
     new, backup = LocalCluster(tmp_path / "new", nodes=1, settings=SETTINGS), tmp_path / "backup"
     async with AsyncExitStack() as stack:
@@ -215,7 +196,7 @@ async def test_a_follower_that_outlives_its_cluster_keeps_nobody_from_the_restor
             assert len(await client.members("payments")) == 1
 
 
-@pytest.mark.parametrize("release", [None, *RELEASES], ids=lambda one: one.commit if one else "now")
+@pytest.mark.parametrize("release", [None, PREVIOUS], ids=lambda one: one.commit if one else "now")
 async def test_a_member_and_a_watch_follow_two_restores_of_one_backup(tmp_path, release):
     places, enter, backup = None, (), tmp_path / "one.backup"
     if release:

@@ -29,14 +29,13 @@ from tests.support.cluster import failsafe
 from tests.support.cluster.disks import Disks
 from tests.support.ports import free_port
 from tests.support.releases.installations import reaches_level, restart_node, run_from
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 from tests.support.router import RouterProcess, post, until_answers
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
 LEASE_S = 3
-RELEASE_0_4 = next(release for release in RELEASES if release.commit == "916a991")
 GROUPS = "".join(f'[[group]]\nname = "{name}"\n' for name in ("g0", "g1", "g2", "job"))
 SECURITY = """
 ca = "certs/ca.crt"
@@ -183,7 +182,7 @@ async def check_explanations(site):
 )
 async def test_roles_outlast_a_stall_of_all_disks_in_which_the_leader_dies(tmp_path, variant):
     site = Site(tmp_path, tls=variant == "tls")
-    sdk = {"PYTHONPATH": str(RELEASE_0_4.installed)} if variant == "old_sdk" else {}
+    sdk = {"PYTHONPATH": str(PREVIOUS.installed)} if variant == "old_sdk" else {}
     async with site.cluster as cluster, holding(site, **sdk):
         leader = await cluster.leader()
         async with site.channel(next(n for n in cluster.running if n.name != leader)) as channel:
@@ -214,7 +213,7 @@ async def test_members_of_each_kind_and_their_callers_outlast_a_long_stall(tmp_p
     variables = {f"COORD_{name.upper()}": str(file) for name, file in files.items()}
     access = {"endpoints": cluster.endpoints, "tls": Tls(**files) if files else None}
     for node in cluster.nodes.values() if upgraded else ():
-        node.place = run_from(RELEASE_0_4.installed)
+        node.place = run_from(PREVIOUS.installed)
 
     async with cluster, AsyncExitStack() as stack:
         enter = stack.enter_async_context
@@ -228,7 +227,7 @@ async def test_members_of_each_kind_and_their_callers_outlast_a_long_stall(tmp_p
         programs = stack.enter_context(Programs(tmp_path / "disks", cluster.endpoints))
         in_go = programs.start("go", "a", f"127.0.0.1:{free_port()}", python=service, **variables)
         routers = [await add_router(), await add_router("--to", "owners")]
-        await enter(holding(site, PYTHONPATH=str(RELEASE_0_4.installed)))
+        await enter(holding(site, PYTHONPATH=str(PREVIOUS.installed)))
         in_failsafe = await enter(coord.Member("payments", "a", **access))
         term = (await in_failsafe.until_primary()).term
         await enter(coord.Member("payments", "b", **access))

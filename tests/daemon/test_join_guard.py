@@ -1,11 +1,11 @@
 """Which nodes may join. A node that lost its disk must not rejoin under its old name."""
 
 from contextlib import suppress
-from dataclasses import replace
 
 import pytest
 
 from coord.core.ids import NodeName
+from coord.core.levels import FEATURE_LEVEL, MIN_LEVEL
 from coord.core.nodes import Node, initial_roster
 from coord.daemon.join_guard import FILE_NAME, JoinGuard
 from coord.errors import StorageError
@@ -16,7 +16,7 @@ OTHERS = [NodeName("n2"), NodeName("n3")]
 
 
 def hello(incarnation: bytes = b"first") -> peer_pb2.Hello:
-    return peer_pb2.Hello(incarnation=incarnation)
+    return peer_pb2.Hello(incarnation=incarnation, feature_level=FEATURE_LEVEL)
 
 
 def test_a_new_node_joins_after_all_peers_have_connected():
@@ -114,20 +114,24 @@ def test_a_replaced_node_is_known_by_its_new_directory_only():
 def test_a_peer_with_a_newer_configuration_is_accepted():
     guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
     assert guard.check_peer(OTHERS[0], hello()) is None
-    newer = peer_pb2.Hello(incarnation=b"second", epoch=3)
+    newer = peer_pb2.Hello(incarnation=b"second", epoch=3, feature_level=FEATURE_LEVEL)
     assert guard.check_peer(OTHERS[0], newer) is None
 
 
 def test_a_new_node_joins_a_cluster_whose_membership_has_changed():
     guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
-    assert guard.check_peer(OTHERS[0], peer_pb2.Hello(incarnation=b"first", epoch=1)) is None
+    assert (
+        guard.check_peer(
+            OTHERS[0], peer_pb2.Hello(incarnation=b"first", epoch=1, feature_level=FEATURE_LEVEL)
+        )
+        is None
+    )
     assert guard.admitted.is_set()
     assert guard.joins
 
 
-def test_a_peer_below_the_feature_level_is_refused():
+def test_a_peer_below_the_minimum_level_is_refused_before_the_cluster_has_that_level():
     guard = JoinGuard(MemoryDisk(), OTHERS, first_start=False)
-    guard.roster = replace(initial_roster(OTHERS), epoch=1, level=2)
-    assert "upgrade it" in (guard.check_peer(OTHERS[0], hello()) or "")
-    current = peer_pb2.Hello(incarnation=b"first", feature_level=2)
-    assert guard.check_peer(OTHERS[0], current) is None
+    older, previous = (peer_pb2.Hello(feature_level=MIN_LEVEL + step) for step in (-1, 0))
+    assert "to 0.7.0 first, or stop all" in guard.check_peer(OTHERS[0], older)
+    assert guard.check_peer(OTHERS[0], previous) is None

@@ -1,11 +1,11 @@
 """The join guard's file, and which configuration it judges peers by."""
 
 import json
-from dataclasses import replace
 from hashlib import sha256
 
 import pytest
 
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Node, Roster, initial_roster
 from coord.core.state import State
 from coord.daemon.join_guard import FILE_NAME, JoinGuard
@@ -27,7 +27,10 @@ def guard_on(disk, **options):
 def test_the_file_has_the_format_of_every_release_and_survives_a_power_cut(seed):
     disk = MemoryDisk()
     disk.append(f"{FILE_NAME}.new", b"left over")
-    assert guard_on(disk).check_peer("n2", Hello(incarnation=b"\x01")) is None
+    assert (
+        guard_on(disk).check_peer("n2", Hello(incarnation=b"\x01", feature_level=FEATURE_LEVEL))
+        is None
+    )
     disk.crash(SimRandomSource(str(seed)))
     content = {"admitted": True, "joins": False, "others": ["n2"], "peers": {"n2": "01"}}
     digest = sha256(json.dumps(content).encode()).hexdigest()
@@ -50,11 +53,19 @@ def test_only_new_nodes_compare_their_initial_states():
     disk = MemoryDisk()
     disk.append(ORIGIN, b"01")
     guard = guard_on(disk, first_start=False)
-    assert "initial state differs" in guard.check_peer("n2", Hello(origin=bytes(32)))
-    assert [guard.check_peer("n2", Hello(origin=one)) for one in (b"\x01", b"")] == [None, None]
+    assert "initial state differs" in guard.check_peer(
+        "n2", Hello(origin=bytes(32), feature_level=FEATURE_LEVEL)
+    )
+    assert [
+        guard.check_peer("n2", Hello(origin=one, feature_level=FEATURE_LEVEL))
+        for one in (b"\x01", b"")
+    ] == [None, None]
     assert guard.origin == b"\x01"
     guard.peer_connected("n2")
-    assert (guard.origin, guard.check_peer("n2", Hello(origin=bytes(32)))) == (b"", None)
+    assert (
+        guard.origin,
+        guard.check_peer("n2", Hello(origin=bytes(32), feature_level=FEATURE_LEVEL)),
+    ) == (b"", None)
 
 
 @pytest.mark.parametrize("committed", [False, True])
@@ -66,19 +77,21 @@ def test_a_configuration_from_the_log_applies_until_the_state_reaches_its_entry(
     guard.set_roster_from_log(REPLACED, 5)
     assert guard.update_roster(State(applied=4), lambda: INITIAL) is False
     for incarnation in (b"a", b"b"):
-        assert guard.check_peer("n2", Hello(incarnation=incarnation)) is None
+        assert (
+            guard.check_peer("n2", Hello(incarnation=incarnation, feature_level=FEATURE_LEVEL))
+            is None
+        )
     state = State(applied=5, roster=REPLACED if committed else Roster())
     assert [guard.update_roster(state, lambda: INITIAL) for _ in range(2)] == [not committed, False]
     assert guard.roster == (REPLACED if committed else INITIAL)
-    assert guard.check_peer("n2", Hello(incarnation=b"b")) is None
-    assert guard.check_peer("n2", Hello(incarnation=b"a", epoch=guard.roster.epoch))
+    assert guard.check_peer("n2", Hello(incarnation=b"b", feature_level=FEATURE_LEVEL)) is None
+    assert guard.check_peer(
+        "n2", Hello(incarnation=b"a", epoch=guard.roster.epoch, feature_level=FEATURE_LEVEL)
+    )
 
 
-@pytest.mark.parametrize(
-    "state", [State(feature_level=3), State(roster=replace(REPLACED, level=3))]
-)
-def test_a_peer_needs_the_level_of_both_state_and_configuration(state):
-    guard = guard_on(MemoryDisk())
-    guard.update_roster(state, Roster)
-    assert "level 3" in guard.check_peer("n2", Hello(feature_level=2))
-    assert guard.check_peer("n2", Hello(feature_level=3)) is None
+def test_a_peer_needs_the_level_of_the_state():
+    guard, later = guard_on(MemoryDisk()), FEATURE_LEVEL + 1
+    guard.update_roster(State(feature_level=later), Roster)
+    assert f"level {later}" in guard.check_peer("n2", Hello(feature_level=FEATURE_LEVEL))
+    assert guard.check_peer("n2", Hello(feature_level=later)) is None

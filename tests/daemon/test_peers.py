@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from coord.config import config_digest, load
+from coord.config import load
+from coord.config.schema import nodes_digest
 from coord.core.ids import LogIndex, NodeName
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Node
@@ -39,20 +40,20 @@ def test_the_initial_nodes_come_from_the_configuration_file() -> None:
     peers = make_peers()
     assert [node.name for node in peers.initial_roster().nodes] == [N1, N2, N3]
     assert peers.initial_roster().nodes[0].incarnation == b"one"
-    assert peers.hello.config_digest == config_digest(CONFIG)
+    assert peers.hello.nodes_digest == nodes_digest([N1, N2, N3])
 
 
-def test_a_joining_node_has_no_initial_nodes_and_no_config_digest() -> None:
+def test_a_joining_node_has_no_initial_nodes_and_no_nodes_digest() -> None:
     peers = make_peers(joins=True)
     assert peers.initial_roster().nodes == ()
-    assert peers.hello.config_digest == b""
+    assert peers.hello.nodes_digest == b""
 
 
-def test_the_config_digest_is_dropped_after_the_first_membership_change() -> None:
+def test_the_nodes_digest_is_dropped_after_the_first_membership_change() -> None:
     peers, state = make_peers(), State()
     state.roster = peers.initial_roster().with_node(Node(name=N4, peer="h4:1"))
     peers.update_roster(state)
-    assert (peers.hello.epoch, peers.hello.config_digest) == (1, b"")
+    assert (peers.hello.epoch, peers.hello.nodes_digest) == (1, b"")
     assert peers.links.addresses[N4] == "h4:1"  # type: ignore[attr-defined]
 
 
@@ -60,7 +61,10 @@ def test_after_a_full_restart_peers_are_checked_against_the_roster_in_the_log() 
     """The state reaches the newest roster only once there is a leader. With the older roster, nodes
     would refuse a replaced peer and might never elect one."""
     peers, state = make_peers(), State()
-    old, new = peer_pb2.Hello(incarnation=b"old"), peer_pb2.Hello(incarnation=b"new")
+    old, new = (
+        peer_pb2.Hello(incarnation=b"old", feature_level=FEATURE_LEVEL),
+        peer_pb2.Hello(incarnation=b"new", feature_level=FEATURE_LEVEL),
+    )
     assert peers.check_peer(N2, old) is None
     assert peers.check_peer(N2, new) is not None
     replaced = peers.initial_roster().with_node(Node(name=N2, peer="h9:1"))

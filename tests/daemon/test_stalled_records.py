@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Roster
 from coord.daemon.join_guard import JoinGuard
 from coord.daemon.quarantine import Markers, check_quarantine
@@ -42,7 +43,10 @@ def thread(disk):
 
 async def test_a_new_peer_is_accepted_only_once_it_is_stored(disk, thread):
     guard = JoinGuard(disk, ["n2", "n3"], first_start=True)
-    first, second = Hello(incarnation=b"first"), Hello(incarnation=b"second")
+    first, second = (
+        Hello(incarnation=b"first", feature_level=FEATURE_LEVEL),
+        Hello(incarnation=b"second", feature_level=FEATURE_LEVEL),
+    )
     assert guard.check_peer("n2", first) is None
     guard.thread = thread
     disk.failing = {"append"}

@@ -218,8 +218,13 @@ async def test_a_new_node_waits_for_its_peer_and_then_campaigns_at_once(parts):
     async with await wiring.start_node(config, "n1") as node:
         await until(lambda: node.coordinator.waiting_for == ("n2",))
         callbacks = SimpleNamespace(**parts.PeerLinks.call_args.kwargs)
-        assert callbacks.on_hello("n2", Hello(incarnation=b"first")) is None
-        assert "another data directory" in callbacks.on_hello("n2", Hello(incarnation=b"second"))
+        assert (
+            callbacks.on_hello("n2", Hello(incarnation=b"first", feature_level=FEATURE_LEVEL))
+            is None
+        )
+        assert "another data directory" in callbacks.on_hello(
+            "n2", Hello(incarnation=b"second", feature_level=FEATURE_LEVEL)
+        )
         callbacks.on_connected("n2")
         await until(lambda: sent_vote_request(parts))
     parts.links.send.reset_mock()
@@ -244,7 +249,9 @@ async def test_a_flag_ends_the_wait_for_the_peers(parts, flag, voters):
 
 async def test_a_node_that_learns_that_it_joins_drops_the_configured_nodes(parts):
     async with await wiring.start_node(await parts.configure(nodes=2), "n1") as node:
-        parts.PeerLinks.call_args.kwargs["on_hello"]("n2", Hello(epoch=1))
+        parts.PeerLinks.call_args.kwargs["on_hello"](
+            "n2", Hello(epoch=1, feature_level=FEATURE_LEVEL)
+        )
         await until(lambda: node.coordinator.status().last_index)
         assert node.coordinator.status().peers == ()
 

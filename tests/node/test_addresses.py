@@ -15,11 +15,10 @@ def leader_of(*peers):
     return NodeAddresses("n2", configured, SimpleNamespace(status=lambda: status))
 
 
-def test_it_waits_for_the_level_and_the_reports_of_a_majority():
+def test_it_waits_for_the_reports_of_a_majority():
     leader, state = leader_of("n1", "n3"), State(feature_level=COPY_LEVEL)
     assert leader.due(state, 0) is None
     leader.on_report("n1", "a")
-    assert leader.due(State(feature_level=COPY_LEVEL - 1), 0) is None
     command = SetAddresses(running=("n2=b", "n1=a"), configured=("n3=c",))
     assert [leader.due(state, at_ms) for at_ms in (0, 1, RETRY_MS)] == [command, None, command]
     state.addresses = ("n1=a", "n2=b", "n3=other")

@@ -27,7 +27,6 @@ class Cluster(Replicas):
 
     def __init__(self, skews_ms, size):
         self.skews_ms = skews_ms
-        self.older = set()
         super().__init__(size)
 
     def pass_s(self, seconds):
@@ -40,8 +39,7 @@ class Cluster(Replicas):
             report = peer_pb2.NodeReport(
                 role=node.engine.status().role.value, feature_level=FEATURE_LEVEL
             )
-            if node.name not in self.older:
-                node.replica.cluster_clock.add_to_report(report)
+            node.replica.cluster_clock.add_to_report(report)
             for peer in self.others(node.name):
                 self.send(
                     node.name, peer.name, peer_pb2.Envelope(node_message={"node_report": report})
@@ -198,13 +196,6 @@ def test_without_a_majority_of_clocks_a_pause_ends_but_the_time_is_in_doubt(star
     cluster.settle().crash()
     assert cluster.pause_length_s() == 10
     assert "do not agree" in cluster.doubt()
-
-
-def test_nodes_of_an_earlier_release_are_not_counted(start):
-    cluster = start(n1=HOUR_MS, n2=-HOUR_MS)
-    cluster.older = {node.name for node in cluster.others(cluster.settle().name)}
-    cluster.pass_s(2)
-    assert not cluster.doubt()
 
 
 def test_the_end_of_a_pause_does_not_end_the_pause_that_replaces_it(start):

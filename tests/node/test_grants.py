@@ -13,7 +13,6 @@ from coord.core.commands import (
     Grant,
     Open,
     PutGroup,
-    RaiseLevel,
     Release,
     RemoveMember,
     SetDrain,
@@ -33,13 +32,12 @@ from tests.support.node.replicas import Replicas
 class Service:
     """One group. Its members send heartbeats to the leader, and release what they are asked for."""
 
-    def __init__(self, replicas, name="g", level=3, **spec):
+    def __init__(self, replicas, name="g", **spec):
         self.replicas, self.name = replicas, name
         self.reports = {}
         """Of the members that are running."""
         self.releases = True
         self.numbers = count(1)
-        self.leader.replica.leader.context.proposer.propose(RaiseLevel(level=level))
         self.do(PutGroup, name=name, spec=GroupSpec(release_timeout_ms=600, **spec))
 
     @property
@@ -302,14 +300,13 @@ def test_every_preference_holds_on_every_path(replicas, path, spec, b, c, winner
 # ---- max_lag ----
 
 
-@pytest.mark.parametrize("level", [0, 3])
-def test_a_lagging_standby_is_promoted_when_it_has_caught_up(replicas, level):
-    s = pair(replicas, "max_lag", level=level)
+def test_a_lagging_standby_is_promoted_when_it_has_caught_up(replicas):
+    s = pair(replicas, "max_lag")
     close(s)
     s.run(1000)
     assert s.owners == [""]
     assert "lag 11 > 10" in explain(s.view, "g").proposal
-    assert s.group.progress == (1000 if level else 0), "old nodes must not see new fields"
+    assert s.group.progress == 1000
     s.report("b", progress=995)
     s.run(250)
     assert s.owners == ["b"]

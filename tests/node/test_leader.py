@@ -11,7 +11,13 @@ from coord.core import receipts
 from coord.core.events import Ended, Opened, Renewed
 from coord.core.fsm import transfers
 from coord.core.leases import LeaseClock
-from coord.core.levels import FAILSAFE_LEVEL, FEATURE_LEVEL, RECORDED_LEVEL, SERVING_LEVEL
+from coord.core.levels import (
+    FAILSAFE_LEVEL,
+    FEATURE_LEVEL,
+    MIN_LEVEL,
+    RECORDED_LEVEL,
+    SERVING_LEVEL,
+)
 from coord.core.planning.planner import REPORT_DELAY_MS
 from coord.core.planning.ranking import DEGRADED, FAILED, NO_REPORT, Probe, Report
 from coord.core.serving import slot_state
@@ -45,6 +51,10 @@ class Node(Log):
         self.leader = Leader(self.engine, self.leases, settings, groups, clock, uid)
         self.leader.context.check_expiries = lambda state, due: set(dict(due))
         super().__init__(**spec)
+
+    def below_level(self, level):
+        """As in a later release, whose minimum is below that level."""
+        self.state.feature_level = self.leader.context.levels.min_level = level - 1
 
     def observe(self, events):
         for event in events:
@@ -240,6 +250,8 @@ def test_an_empty_cluster_is_founded_before_anything_else():
     assert (node.step(RETRY_MS - 1), node.due_in_ms) == ([], 1)
     assert node.step(1) == [found]
     node.apply(found)
+    node.apply(*node.step())
+    assert node.state.feature_level == MIN_LEVEL
     node.held("n2")
     node.held("n3")
     assert node.step() == [FIRST_BARRIER]
@@ -248,7 +260,7 @@ def test_an_empty_cluster_is_founded_before_anything_else():
 @pytest.mark.parametrize("in_time", [False, True])
 def test_a_configured_failsafe_group_waits_for_its_feature_level(in_time):
     node = Node((PLAIN, FAILSAFE))
-    node.state.feature_level = 0
+    node.below_level(FAILSAFE_LEVEL)
     [found] = node.reach(LeaderPhase.CATCHING_UP).step()
     assert found.groups == (PLAIN,)
     node.apply(found)
@@ -272,6 +284,7 @@ def test_a_cluster_is_founded_with_a_later_setting_only_at_its_feature_level(in_
     later = replace(SETTINGS, ancestors=("old",))
     node = Node(settings=later)
     node.state = State(applied=1)
+    node.below_level(FAILSAFE_LEVEL)
     assert node.reach(LeaderPhase.CATCHING_UP).step(LEVEL_WAIT_MS - 1) == []
     if in_time:
         node.leader.context.levels.peer_levels = {"n2": FEATURE_LEVEL, "n3": FEATURE_LEVEL}
@@ -279,9 +292,23 @@ def test_a_cluster_is_founded_with_a_later_setting_only_at_its_feature_level(in_
     assert node.step(1) == [c.InitCluster(settings=later if in_time else SETTINGS, at_ms=WALL_MS)]
 
 
+@pytest.mark.parametrize("stored", [0, MIN_LEVEL - 1])
+def test_a_leader_records_the_minimum_level_before_it_serves_although_a_node_is_absent(stored):
+    node = Node()
+    node.state.feature_level = stored
+    node.join("a")
+    node.reach(LeaderPhase.CATCHING_UP).request()
+    raised = c.RaiseLevel(level=MIN_LEVEL)
+    assert [node.step(ms) for ms in (0, 2 * LEVEL_WAIT_MS)] == [[raised], [raised]]
+    assert node.leader.phase is LeaderPhase.CATCHING_UP
+    node.apply(raised)
+    node.step()
+    assert node.leader.phase is LeaderPhase.COLLECTING
+
+
 def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():
     node = Node((FAILSAFE,))
-    node.state.feature_level = 0
+    node.below_level(FAILSAFE_LEVEL)
     node.join("a")
     assert node.reach(LeaderPhase.COLLECTING).due_in_ms == COLLECT_MS
 
@@ -290,7 +317,6 @@ def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():
     ("present", "peer", "raised"),
     [
         (0, None, None),
-        (0, RECORDED_LEVEL - 1, None),
         (0, RECORDED_LEVEL, RECORDED_LEVEL),
         (RECORDED_LEVEL, RECORDED_LEVEL, None),
         (0, FEATURE_LEVEL + 1, FEATURE_LEVEL),
@@ -298,7 +324,7 @@ def test_a_cluster_with_sessions_does_not_wait_for_a_feature_level():
 )
 def test_the_feature_level_is_raised_to_what_every_node_supports(present, peer, raised):
     node = active()
-    node.state.feature_level = present
+    node.below_level(present + 1)
     node.leader.context.levels.peer_levels = {"n2": FEATURE_LEVEL + 1} | (
         {"n3": peer} if peer else {}
     )
@@ -311,14 +337,6 @@ def test_a_cluster_without_a_uid_gets_one_at_its_present_level():
     assert node.step() == [c.RaiseLevel(level=FEATURE_LEVEL, cluster_uid="new")]
     node.state.settings = replace(SETTINGS, cluster_uid="old")
     assert node.step(RETRY_MS) == [FIRST_BARRIER]
-
-
-def test_a_cluster_gets_no_uid_while_a_node_is_too_old_for_one():
-    node = Node(uid="new").reach(LeaderPhase.COLLECTING)
-    node.state.feature_level = FAILSAFE_LEVEL
-    node.leader.context.levels.peer_levels.update(n2=FEATURE_LEVEL, n3=FAILSAFE_LEVEL)
-    node.engine.peers = tuple(PeerStatus(name, True, 0, 0) for name in ("n2", "n3"))
-    assert not any(isinstance(command, c.RaiseLevel) for command in node.step())
 
 
 def test_a_peer_whose_buffer_comes_late_learns_of_its_unknown_sessions():
@@ -513,16 +531,6 @@ def test_a_report_is_written_again_if_its_entry_is_lost():
     assert commit(node, node.due_in_ms) == (1, "failing")
 
 
-def test_a_report_from_below_the_feature_level_is_written_when_the_level_rises():
-    node = active()
-    node.state.feature_level = SERVING_LEVEL - 1
-    node.report(node.primary, not_serving="full", reports_serving=True)
-    assert commit(node, WINDOW_MS) == (0, "serving")
-    node.apply(c.RaiseLevel(level=SERVING_LEVEL))
-    assert commit(node) == (1, "failing")
-    assert node.state.sessions[1].reports_serving
-
-
 def test_a_new_leader_ends_a_failure_only_for_a_current_report():
     node = active()
     failing = c.Serving(handle=1, not_serving="full")
@@ -535,7 +543,7 @@ def test_a_new_leader_ends_a_failure_only_for_a_current_report():
 
 def test_a_configured_serve_timeout_waits_for_its_feature_level():
     node = Node(groups=(Group(name="t", spec=GroupSpec(serve_timeout_ms=1)),))
-    node.state.feature_level = SERVING_LEVEL - 1
+    node.below_level(SERVING_LEVEL)
     node.grant(node.join("a"))
     assert node.reach(LeaderPhase.ACTIVE).step() == []
     node.apply(c.RaiseLevel(level=SERVING_LEVEL))
@@ -616,18 +624,15 @@ def test_the_progress_of_an_owner_is_logged_before_its_session_can_end(trigger):
     assert node.leader.view(node.state).owner_progress == {"g": 5}
 
 
-@pytest.mark.parametrize("change", ["setting", "level", "owner"])
+@pytest.mark.parametrize("change", ["setting", "owner"])
 def test_progress_that_was_reported_earlier_is_logged_once_it_matters(change):
     node = active(max_lag=0 if change == "setting" else 10)
-    node.state.feature_level = 0 if change == "level" else FEATURE_LEVEL
     session = node.standby if change == "owner" else node.primary
     node.report(session, progress=5)
     node.request()
     assert node.step() == [NOTE]
     if change == "setting":
         node.apply(c.PutGroup(request_id="", name="g", spec=GroupSpec(max_lag=10), generation=1))
-    elif change == "level":
-        node.apply(c.RaiseLevel(level=FEATURE_LEVEL))
     else:
         node.end(node.primary)
         node.grant(session)

@@ -12,7 +12,7 @@ import coord
 from coord.daemon.local import LocalCluster
 from tests.support.agent.group import WRITER, AgentGroup
 from tests.support.releases.installations import python, succeeds
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
@@ -20,16 +20,9 @@ pytestmark = pytest.mark.slow
 PRIMARY_ONLY = '[process]\nrun = "primary"\n'
 
 
-@pytest.mark.parametrize(
-    ("release", "fault"),
-    [*((release, "frozen agent") for release in RELEASES), (RELEASES[0], "stopped service")],
-    ids=lambda value: getattr(value, "commit", value),
-)
-async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
-    tmp_path, release, fault
-):
-    release.require_working_agent()
-    previous_release = release.unpack(tmp_path / "previous")
+@pytest.mark.parametrize("fault", ["frozen agent", "stopped service"])
+async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(tmp_path, fault):
+    previous_release = PREVIOUS.unpack(tmp_path / "previous")
     settings = '[[group]]\nname = "g"\nlease = "6s"\n'
     async with LocalCluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster:
         hosts = AgentGroup(tmp_path, cluster.endpoints, "g")
@@ -51,7 +44,7 @@ async def test_reload_upgrades_the_agent_and_the_old_guardian_still_fences(
             installed, new = previous_release / "coord", Path(coord.__file__).parent
             installed.symlink_to(old := installed.rename(tmp_path / "old-coord"))
             after = before
-            # Once for each old release, the new agent also hands back to the old one.
+            # In one case, the new agent also hands back to the old one.
             for package in (new, old, new) if fault == "frozen agent" else (new,):
                 installed.unlink()
                 installed.symlink_to(package)

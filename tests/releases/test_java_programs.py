@@ -1,4 +1,4 @@
-"""The Java programs of each release's example, README and guide work with this SDK."""
+"""The Java programs of the previous release's example, README and guide still work."""
 
 import pytest
 
@@ -14,7 +14,8 @@ from tests.support.java.processes import (  # noqa: F401
 )
 from tests.support.java.recipes import Recipes, check_basic_recipes
 from tests.support.java.spring import check_spring_boot_application
-from tests.support.releases.sdk_programs import read_sdk_programs, releases_with
+from tests.support.releases.recordings import PREVIOUS
+from tests.support.releases.sdk_programs import read_sdk_programs
 
 # ruff: noqa: F811
 
@@ -23,9 +24,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("javac", "maven")]
 README, GUIDE, EXAMPLE = "sdk/java/README.md", "docs/how-to/java.md", "sdk/java/example"
 
 
-@pytest.fixture(params=releases_with("java"), ids=lambda release: release.commit)
-def sources(request):
-    return read_sdk_programs(request.param, "java")
+@pytest.fixture
+def sources():
+    return read_sdk_programs(PREVIOUS, "java")
 
 
 async def test_the_recipes_compile_and_work(sources, tmp_path, stack, start, jars):

@@ -18,6 +18,8 @@ from coord.core.state import Opening
 from coord.wire.commands import encode_command
 from coord.wire.records import find_message_class
 from tests.support.releases import stored
+from tests.support.releases.formats import STORED, counterparts
+from tests.support.releases.recordings import PREVIOUS
 
 FIELDS = [
     (kind, field, hint)
@@ -43,10 +45,8 @@ def check_level(release, what, level, *, is_known):
 def test_commands_and_fields_declare_the_level_that_introduced_them(release):
     """A new record needs no declaration: the field or command that contains it has one."""
     known = {
-        message.name: {field.name for field in message.field}
-        for file in release.proto_files
-        if file.package == "coord.store.v1"
-        for message in file.message_type
+        new.name: {field.name for field in new.fields if field.number in old.fields_by_number}
+        for old, new in counterparts(release, STORED).items()
     }
     for kind in get_args(Command):
         level = COMMAND_LEVELS.get(kind, Since()).level
@@ -88,8 +88,8 @@ def samples(setting):
 
 
 @pytest.mark.slow
-def test_a_release_treats_every_value_alike_that_its_level_allows(release, previous_release):
-    entries = {}
+def test_the_previous_release_treats_every_value_alike_that_its_level_allows(previous_release):
+    release, entries = PREVIOUS, {}
     for setting in GROUP_SETTINGS:
         for value in samples(setting):
             spec = GroupSpec(**{setting.attribute: value})

@@ -1,4 +1,4 @@
-"""The Node.js programs of each release have the right types for this SDK, and run with it."""
+"""The Node.js programs of the previous release have the right types for this SDK, and run."""
 
 import asyncio
 import json
@@ -12,7 +12,8 @@ import coord
 from coord.daemon.local import LocalCluster
 from tests.support.node_sdk import SDK, install_packages, install_sdk
 from tests.support.recipes import http_status
-from tests.support.releases.sdk_programs import code_blocks, read_sdk_programs, releases_with
+from tests.support.releases.recordings import PREVIOUS
+from tests.support.releases.sdk_programs import code_blocks, read_sdk_programs
 from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("npm")]
@@ -71,10 +72,10 @@ def project(tmp_path_factory):
     return project
 
 
-@pytest.fixture(scope="module", params=releases_with("node"), ids=lambda release: release.commit)
-def programs(request, project):
+@pytest.fixture(scope="module")
+def programs(project):
     """A folder of the project that has the release's programs."""
-    sources, folder = read_sdk_programs(request.param, "node"), project / request.param.commit
+    sources, folder = read_sdk_programs(PREVIOUS, "node"), project / PREVIOUS.commit
     folder.mkdir()
     (folder / "service.mjs").write_text(sources.pop("sdk/node/examples/service.mjs"))
     (folder / "example.cjs").write_text(sources.pop("examples/javascript/service.js"))

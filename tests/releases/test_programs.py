@@ -1,4 +1,4 @@
-"""The examples and recipes of each release run with this SDK.
+"""The examples and recipes of the previous release run with this SDK.
 
 Only the nodes' addresses are replaced. tests/fencing/test_recipes.py runs the fencing guide.
 """
@@ -12,8 +12,8 @@ from queue import SimpleQueue
 import pytest
 
 import coord.testing
-from tests.support.releases.programs import distinct_releases, read_programs
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.programs import read_programs
+from tests.support.releases.recordings import PREVIOUS
 from tests.support.releases.scenarios import GROUPS, SCENARIOS, Host
 
 pytestmark = pytest.mark.slow
@@ -22,11 +22,7 @@ CLUSTERS = 3
 """Most programs name the same group, so a cluster serves one of them at a time."""
 BATCH = 9
 """The programs that one test waits for. All together would come near its time limit."""
-PROGRAMS = {
-    f"{release.commit}-{files[0]}": (release, files)
-    for files in SCENARIOS
-    for release in distinct_releases(RELEASES, files)
-}
+PROGRAMS = {files[0]: files for files in SCENARIOS}
 
 
 @pytest.fixture(scope="module")
@@ -35,11 +31,11 @@ def outcome(request, tmp_path_factory):
     because they copy `os.environ`, which pytest changes between tests."""
     idle, outcomes = SimpleQueue(), {}
 
-    def run(release, files, folder):
+    def run(files, folder):
         cluster = idle.get()
         try:
             with Host(folder, cluster.endpoints) as host:
-                for name, source in read_programs(release).items():
+                for name, source in read_programs(PREVIOUS).items():
                     host.write(name, source)
                 SCENARIOS[files](host, files[0])
         finally:
@@ -50,7 +46,7 @@ def outcome(request, tmp_path_factory):
             with ThreadPoolExecutor(CLUSTERS) as pool:
                 for one in selected[selected.index(program) :][:BATCH]:
                     folder = tmp_path_factory.mktemp("released")
-                    outcomes[one] = pool.submit(run, *PROGRAMS[one], folder)
+                    outcomes[one] = pool.submit(run, PROGRAMS[one], folder)
         return outcomes[program]
 
     selected = [
@@ -74,9 +70,9 @@ def test_a_released_program_works(program, outcome):
     outcome(program).result()
 
 
-def test_every_program_that_uses_the_sdk_has_a_scenario(release):
+def test_every_program_that_uses_the_sdk_has_a_scenario():
     covered = {name for files in SCENARIOS for name in files}
-    for name, source in read_programs(release).items():
+    for name, source in read_programs(PREVIOUS).items():
         uses_sdk = re.search(r"^(import|from) coord\b", source, re.M)
         # These start nodes and the programs above through modules that are not public.
         launcher = re.search(r"^from (coord\.daemon|tools|stage)\b", source, re.M)

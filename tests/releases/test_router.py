@@ -1,54 +1,24 @@
 """Routers, nodes and agents of different releases."""
 
-import os
-import shutil
-import subprocess
 from contextlib import AsyncExitStack
 
 import pytest
 
-from coord.core.levels import SERVING_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.agent.group import AgentGroup
 from tests.support.agent.http_members import start_http_agent
 from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import run_from
-from tests.support.releases.recordings import RELEASES, releases_below
-from tests.support.router import RouterProcess, calling, join, post, until_answers, until_more
-from tools.polling import eventually
+from tests.support.releases.recordings import PREVIOUS
+from tests.support.router import RouterProcess, calling, until_answers, until_more
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("haproxy")]
 
 
-@releases_below(SERVING_LEVEL)
-async def test_a_router_follows_old_nodes_without_registering(tmp_path, previous_release):
-    cluster = LocalCluster(tmp_path / "cluster", nodes=1, places=[run_from(previous_release)])
-    async with AsyncExitStack() as stack:
-        await stack.enter_async_context(cluster)
-        router = await stack.enter_async_context(RouterProcess(cluster, cluster.spare_ports[0]))
-        a = await join(stack, cluster, "a")
-        await eventually(lambda: a.serving)
-        await router.until_logged("not registered")
-        assert await post(router.port) == "a"
-        await join(stack, cluster, "b")
-        await coordctl(cluster, "switchover", "payments", "--to", "b")
-        await until_answers(router.port, "b")
-
-
-def has_haproxy_2():
-    program = shutil.which("haproxy", path=f"{os.environ['PATH']}:/usr/sbin")
-    return b"version 2." in subprocess.check_output([program, "-v"])
-
-
 @pytest.mark.parametrize("old", ["router", "nodes"])
-@pytest.mark.parametrize(
-    "release", [one for one in RELEASES if one.level >= SERVING_LEVEL], ids=lambda one: one.commit
-)
-async def test_planned_moves_fail_no_request_beside_an_earlier_release(tmp_path, release, old):
+async def test_planned_moves_fail_no_request_beside_the_previous_release(tmp_path, old):
     """The primary moves from an old agent to a new one, and back."""
-    if old == "router" and release.commit == "546d071" and not has_haproxy_2():
-        pytest.skip("with HAProxy 3, a router of 0.2.0 never releases the requests that it holds")
-    previous = release.installed
+    previous = PREVIOUS.installed
     settings = '[[group]]\nname = "payments"\nlease = "20s"\n'
     places = [run_from(previous) if old == "nodes" else Place()]
     cluster = LocalCluster(tmp_path / "cluster", nodes=1, settings=settings, places=places)

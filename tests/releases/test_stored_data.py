@@ -1,43 +1,39 @@
-"""Backups and data directories that pass between the previous release and this one."""
+"""The backups and data directories of every release open in this one."""
 
 import asyncio
 import json
-import re
 
-import grpc.aio
 import pytest
 
 import coord
-from coord.api.v1 import admin_pb2, admin_pb2_grpc
 from coord.core.ids import TERM_COUNTER_BITS
-from coord.core.levels import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL, MIN_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.cluster.coordctl import coordctl
 from tests.support.cluster.restore import reconfigure_as_new_cluster
 from tests.support.releases.installations import (
     COORDCTL,
+    OLD_SERVICE,
     feature_level,
+    python,
     reaches_level,
     run_from,
     succeeds,
 )
-from tests.support.releases.recordings import RELEASES, releases_below
 
 pytestmark = pytest.mark.slow
 
 SETTINGS = '[timing]\nlease_max = "3s"\n[[group]]\nname = "payments"\n'
 
 
-async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_release):
-    backup = str(tmp_path / "old.backup")
-    cluster = LocalCluster(
-        tmp_path / "c", nodes=1, settings=SETTINGS, places=[run_from(previous_release)]
-    )
+async def test_a_backup_is_restored(tmp_path, release):
+    backup, old = str(tmp_path / "old.backup"), release.installed
+    cluster = LocalCluster(tmp_path / "c", nodes=1, settings=SETTINGS, places=[run_from(old)])
     async with asyncio.timeout(100), cluster:
         await coordctl(cluster, "group", "create", "shards", "--slots", "7")
         async with coord.Member("payments", "a", endpoints=cluster.endpoints) as a:
             await a.until_primary()
-            await succeeds(previous_release, cluster, "-c", COORDCTL, "backup", "save", backup)
+            await succeeds(old, cluster, "-c", COORDCTL, "backup", "save", backup)
         before = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
         await cluster.kill("n1")
 
@@ -61,48 +57,36 @@ async def test_a_backup_of_the_previous_release_is_restored(tmp_path, previous_r
         assert await feature_level(cluster) == FEATURE_LEVEL
 
 
-@pytest.mark.parametrize("stored_in", ["journal", "snapshot"])
-async def test_earlier_releases_refuse_data_of_a_higher_level(tmp_path, stored_in):
-    older = [one.installed for one in RELEASES if one.level < FEATURE_LEVEL]
-    cluster = LocalCluster(tmp_path / "c", nodes=1)
-    text = cluster.config.read_text()
-    cluster.config.write_text(text.replace("[storage]", "[storage]\nsnapshot_every = 100"))
-    node, snapshot = cluster.nodes["n1"], cluster.folder / "data/n1/snapshot"
-    async with asyncio.timeout(100), cluster:
-        await reaches_level(cluster, FEATURE_LEVEL)
-        async with grpc.aio.insecure_channel(node.api) as channel:
-            admin, count = admin_pb2_grpc.AdminServiceStub(channel), 0
-            while stored_in == "snapshot" and not snapshot.exists():
-                count += 1
-                await admin.CreateGroup(admin_pb2.CreateGroupRequest(name=f"g{count}"))
-        await cluster.kill("n1")
+async def test_two_of_three_nodes_serve_after_a_full_stop(tmp_path, release):
+    backup, old = str(tmp_path / "survivor.backup"), release.installed
+    cluster = LocalCluster(tmp_path / "c", settings=SETTINGS, places=[run_from(old)] * 3)
+    async with asyncio.timeout(150), cluster:
+        await reaches_level(cluster, release.level_in_state)
+        await succeeds(old, cluster, "-c", COORDCTL, "group", "create", "shards", "--slots", "7")
+        primary = await python(old, cluster, "-c", OLD_SERVICE)
+        try:
+            old_term = int((await primary.stdout.readline()).removeprefix(b"promoted "))
+            await succeeds(old, cluster, "-c", COORDCTL, "pause", "shards", "--reason", "holidays")
+            await coordctl(cluster, "group", "show", "shards", "-e", cluster.nodes["n3"].api)
+        finally:
+            primary.kill()
+            await primary.wait()
+        for name, node in cluster.nodes.items():
+            await cluster.kill(name)
+            node.place = Place()
 
-        log = cluster.folder / "n1.log"
-        for installation in older:
-            log.unlink()
-            node.place = run_from(installation)
-            await cluster.start("n1")
-            assert await asyncio.wait_for(node.process.wait(), 20) != 0, installation
-            assert re.search("a newer|upgrade this node", log.read_text()), installation
-
-        node.place = Place()
-        await cluster.start("n1")
-        await cluster.ready()
-        assert await feature_level(cluster) == FEATURE_LEVEL
-
-
-@releases_below(5)  # Later ones have --stale.
-async def test_a_survivor_of_the_previous_release_gives_a_backup_from_its_disk(
-    tmp_path, previous_release
-):
-    backup = str(tmp_path / "survivor.backup")
-    cluster = LocalCluster(tmp_path / "c", nodes=2, places=[run_from(previous_release)] * 2)
-    async with asyncio.timeout(100), cluster:
-        await coordctl(cluster, "group", "create", "shards", "-e", cluster.nodes["n1"].api)
-        await cluster.kill("n2")
-        refusal = await coordctl(cluster, "backup", "save", backup, "--stale", fails=True)
-        assert "older release ignores --stale" in refusal
-        await cluster.kill("n1")
-        await coordctl(cluster, "backup", "save", backup, f"--data-dir={cluster.folder}/data/n1")
+        await coordctl(cluster, "backup", "save", backup, f"--data-dir={cluster.folder}/data/n3")
         assert "payments, shards" in await coordctl(cluster, "backup", "inspect", backup)
-        await succeeds(previous_release, cluster, "-c", COORDCTL, "backup", "inspect", backup)
+        await cluster.start("n1")
+        await cluster.start("n2")
+        async with coord.Member("payments", "new", endpoints=cluster.endpoints) as member:
+            assert (await member.until_primary()).term == old_term + 1
+            assert await feature_level(cluster) == MIN_LEVEL
+            shown = json.loads(await coordctl(cluster, "group", "show", "shards", "-o", "json"))
+            assert (len(shown["group"]["slots"]), shown["group"]["pause"]["reason"]) == (
+                7,
+                "holidays",
+            )
+            await cluster.start("n3")
+            await coordctl(cluster, "verify", "--wait", "30s")
+            assert member.term() == old_term + 1

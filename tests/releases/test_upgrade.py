@@ -1,13 +1,12 @@
 """A rolling upgrade of real nodes from the previous release to this one."""
 
 import asyncio
-import re
 from pathlib import Path
 
 import pytest
 
 import coord
-from coord.core.levels import FEATURE_LEVEL
+from coord.core.levels import FEATURE_LEVEL, MIN_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.cluster.coordctl import coordctl
 from tests.support.releases.installations import (
@@ -20,32 +19,31 @@ from tests.support.releases.installations import (
     run_from,
     succeeds,
 )
-from tests.support.releases.recordings import Release, releases_below
+from tests.support.releases.recordings import PREVIOUS, RELEASES
+from tools.polling import eventually
 
 pytestmark = pytest.mark.slow
 
-TIMEOUT_S = 60
-
 
 async def test_an_upgrade_disturbs_no_primary_and_old_clients_work_after_it(
-    tmp_path: Path, release: Release, previous_release: Path
+    tmp_path: Path, previous_release: Path
 ) -> None:
     cluster = LocalCluster(tmp_path / "cluster")
     for node in cluster.nodes.values():
         node.place = run_from(previous_release)
     async with cluster:
-        await upgrade_under_a_primary(cluster, release)
+        await upgrade_under_a_primary(cluster)
         await switch_over_with_old_clients(cluster, previous_release)
 
 
-async def upgrade_under_a_primary(cluster: LocalCluster, release: Release) -> None:
+async def upgrade_under_a_primary(cluster: LocalCluster) -> None:
     demoted: list[coord.Grant] = []
     member = coord.Member("payments", "a", endpoints=cluster.endpoints, on_demote=demoted.append)
     async with member as a:
         term = (await a.until_primary()).term
-        await reaches_level(cluster, release.level_in_state)
+        await reaches_level(cluster, PREVIOUS.level)
         for name in cluster.nodes:
-            assert await feature_level(cluster) == release.level_in_state
+            assert await feature_level(cluster) == PREVIOUS.level
             await restart_node(cluster, name, Place())
             # Old and new nodes apply the same commands and reach the same state.
             await coordctl(cluster, "group", "create", f"since-{name}")
@@ -73,32 +71,27 @@ async def switch_over_with_old_clients(cluster: LocalCluster, installation: Path
         await old.wait()
 
 
-@releases_below(3)
-async def test_a_new_feature_waits_for_old_nodes_and_then_excludes_them(
-    tmp_path: Path, release: Release
-) -> None:
-    previous_release = release.unpack(tmp_path / "previous")
-    level = previous_release / "coord/core/nodes.py"
-    text = level.read_text()
-    level.write_text(text.replace("\nFEATURE_LEVEL = 2\n", "\nFEATURE_LEVEL = 1\n"))
-    assert level.read_text() != text
-    new = ("n9", "--peer", "127.0.0.1:1", "--api", "127.0.0.1:2", "--http", "127.0.0.1:3")
-    add = ("node", "add", *new, "--observer")
+def test_the_minimum_level_is_that_of_the_previous_release() -> None:
+    assert PREVIOUS.level == MIN_LEVEL
 
-    cluster = LocalCluster(tmp_path / "cluster")
-    cluster.nodes["n3"].place = run_from(previous_release)
+
+async def test_a_node_refuses_older_peers_and_keeps_running(tmp_path: Path) -> None:
+    *_, older = (one for one in RELEASES if one.level < MIN_LEVEL)
+    cluster = LocalCluster(tmp_path / "cluster", places=[run_from(older.installed)] * 3)
     async with cluster:
-        output = await coordctl(cluster, *add, fails=True)
-        # The wording is that of the leader's release.
-        assert re.search("n3 cannot (apply membership changes|follow such a change)", output)
+        await reaches_level(cluster, older.level)
+        await cluster.stop("n1")
+        cluster.nodes["n1"].place = Place()
+        await cluster.start("n1")
+        for name in cluster.nodes:
+            log = cluster.folder / f"{name}.log"
+            await eventually(lambda log=log: "0.7.0 first, or stop all nodes" in log.read_text())
+        await coordctl(cluster, "group", "create", "shards", "-e", cluster.nodes["n2"].api)
 
-        await restart_node(cluster, "n3", Place())
-        await coordctl(cluster, *add)
-
-        await cluster.stop("n3")
-        cluster.nodes["n3"].place = run_from(previous_release)
-        await cluster.start("n3")
-        refused = "knows 1: upgrade"  # From a peer or from its own log, whichever is first.
-        async with asyncio.timeout(TIMEOUT_S):
-            while refused not in (cluster.folder / "n3.log").read_text():  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+        await cluster.stop("n2")
+        cluster.nodes["n2"].place = Place()
+        await cluster.start("n2")
+        async with coord.Member("shards", "a", endpoints=cluster.endpoints[:2]) as member:
+            await member.until_primary()
+        assert await feature_level(cluster) == MIN_LEVEL
+        assert [node.process.returncode for node in cluster.nodes.values()] == [None] * 3

@@ -13,7 +13,7 @@ from coord.core.levels import FEATURE_LEVEL
 from coord.daemon.local import LocalCluster, Place, spawn
 from tests.support.directories import edit
 from tests.support.releases.installations import run_from
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 
 pytestmark = pytest.mark.slow
 
@@ -72,8 +72,8 @@ async def until_answered(cluster, times):
             await asyncio.sleep(0.25)
 
 
-async def test_every_coordctl_compares_all_releases(tmp_path):
-    places = [*(run_from(one.installed) for one in RELEASES), Place()]
+async def test_each_coordctl_compares_both_releases(tmp_path):
+    places = [run_from(PREVIOUS.installed), Place()]
     async with busy_cluster(tmp_path, *places) as cluster:
         await until_answered(cluster, times=4)
         pairs = zip(reversed(places), cluster.nodes, strict=True)
@@ -81,11 +81,10 @@ async def test_every_coordctl_compares_all_releases(tmp_path):
     assert {code for code, _ in results} == {0}, results
 
 
-@pytest.mark.parametrize("release", RELEASES[2:], ids=lambda one: one.commit)  # From 0.2.0 on.
-async def test_releases_that_each_agree_only_with_themselves_are_found(tmp_path, release):
+async def test_releases_that_each_agree_only_with_themselves_are_found(tmp_path):
     """Nodes of one feature level are compared by their states, and others by their histories."""
-    previous = release.unpack(tmp_path / "previous")
-    if release.level == FEATURE_LEVEL:
+    previous = PREVIOUS.unpack(tmp_path / "previous")
+    if PREVIOUS.level == FEATURE_LEVEL:
         edit(previous / "coord/wire/states.py", "sha256(encode_state(state))", "sha256(b'other')")
     else:
         edit(previous / "coord/core/fsm/machine.py", "repr(summary)", "repr([summary])")

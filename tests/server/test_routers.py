@@ -163,15 +163,6 @@ async def test_a_refused_report_writes_nothing(serving, fields, code, text):
         assert (refused.value.code().name, env.node.state.applied) == (code, applied)
 
 
-async def test_no_router_registers_beside_older_nodes(serving):
-    async with serving(Node()) as env:
-        env.node.state.feature_level = SERVING_LEVEL - 1
-        with pytest.raises(grpc.aio.AioRpcError, match="upgrade") as refused:
-            await report(env)
-        assert refused.value.code() == grpc.StatusCode.FAILED_PRECONDITION
-        assert env.node.routers == []
-
-
 def test_a_deleted_group_takes_its_routers_with_it():
     node = Node("r1", members="")
     node.apply(DeleteGroup(request_id="", name="g"))

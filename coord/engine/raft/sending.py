@@ -154,7 +154,7 @@ class Sender:
         if self.core.match_index(peer) >= transfer.index:
             if self._transfers.get(peer) is transfer:
                 del self._transfers[peer]
-        else:
+        elif not isinstance(transfer, EntrySender) or reply.HasField("part_bytes"):
             received = reply.part_bytes or reply.snapshot_bytes
             if isinstance(transfer, EntrySender):
                 transfer.received_bytes = received

@@ -7,8 +7,8 @@ import pytest
 
 import coord
 import coord.sync
-from coord.api.v1 import member_pb2, types_pb2
-from coord.client.records import HEALTH, primary_from_proto
+from coord.api.v1 import member_pb2
+from coord.client.records import HEALTH
 from tests.support.client.fake_cluster import FakeCluster
 from tools.polling import eventually
 
@@ -115,15 +115,6 @@ async def test_a_member_that_refuses_its_term_says_why_and_lets_another_serve():
             async with coord.Member("payments", "b", endpoints=cluster.endpoints) as second:
                 await eventually(second.is_primary)
                 assert second.term() < 10  # This cluster grants the slot again at once.
-
-
-@pytest.mark.parametrize(
-    ("fields", "state"),
-    [({}, "serving"), ({"moving_to": "b"}, "draining"), ({"state": "starting"}, "starting")],
-)
-def test_the_state_of_a_primary_is_known_with_nodes_of_any_release(fields, state):
-    primary = primary_from_proto(types_pb2.Slot(owner="a", term=1, **fields))
-    assert (primary, primary.state) == (coord.Primary("a", "", 1), state)
 
 
 async def test_work_that_fails_at_once_reports_the_cause_before_it_releases_the_slot():

@@ -44,9 +44,7 @@ def test_no_response_decides_between_several_endpoints():
     assert dict(binding.metadata()) == {"coord-cluster-id-bin": b"?"}
 
 
-@pytest.mark.parametrize(
-    "other", [up(TWIN), up(RESTORED), Answer(ClusterIdentity("shop"), True, True)]
-)
+@pytest.mark.parametrize("other", [up(TWIN), up(RESTORED)])
 def test_a_first_contact_with_two_running_clusters_is_an_error(other):
     binding = ClusterBinding(ENDPOINTS)
     assert not settle(binding, up(ORIGINAL), up(ORIGINAL), other)
@@ -59,11 +57,6 @@ def test_a_lagging_node_and_a_survivor_of_a_restore_are_no_disagreement():
     assert settle(ClusterBinding(ENDPOINTS), Answer(ORIGINAL), lagging, up(RESTORED)) == RESTORED
 
 
-def test_a_node_that_was_downgraded_too_late_is_no_second_cluster():
-    refused = Answer(ClusterIdentity("shop"), legacy=True)
-    assert settle(ClusterBinding(ENDPOINTS), refused, up(ORIGINAL), up(ORIGINAL)) == ORIGINAL
-
-
 @pytest.mark.parametrize(
     ("expected", "chosen"), [("shop/bb", TWIN), ("shop-3", GRANDCHILD), ("shop/aa", GRANDCHILD)]
 )
@@ -73,11 +66,11 @@ def test_a_named_cluster_or_its_descendant_is_chosen(expected, chosen):
     assert "Remove it" in binding.problem
 
 
-@pytest.mark.parametrize("other", [TWIN, ClusterIdentity("shop"), ClusterIdentity("bank", "aa")])
+@pytest.mark.parametrize("other", [TWIN, ClusterIdentity("bank", "aa")])
 def test_another_cluster_is_never_used(other):
     binding = bound_to(ORIGINAL)
     assert not binding.admit(header(other))
-    assert settle(binding, *[Answer(other, has_leader=True, legacy=not other.uid)] * 3) == ORIGINAL
+    assert settle(binding, *[up(other)] * 3) == ORIGINAL
     assert "as after a rebuild" in binding.verdict(0).message
 
 
@@ -149,7 +142,6 @@ def test_a_stored_cluster_holds_unless_the_user_names_another(expected, kept):
     [
         (up(ORIGINAL), ORIGINAL),
         (up(RESTORED), RESTORED),
-        (Answer(ClusterIdentity("shop"), True, True), ClusterIdentity("shop")),
     ],
 )
 def test_a_stored_id_does_not_choose_between_two_clusters_that_have_it(answer, chosen):

@@ -4,7 +4,6 @@ import pytest
 
 from coord.client.transport.endpoints import (
     BACKOFF_MS,
-    ENDPOINTS_MAX,
     LEAVING_MS,
     PREFERRED_RETRY_MS,
     Endpoints,
@@ -80,19 +79,13 @@ def test_a_hedge_goes_to_another_node_if_there_is_one() -> None:
 
 
 def test_the_targets_of_a_redirect_come_first() -> None:
-    nodes = Endpoints(["a", "b"], FixedRandom())
-    nodes.mark_leaving("a", ["new", "a"], 0)
+    nodes = Endpoints(["a", "b", "new"], FixedRandom())
+    nodes.mark_leaving("a", ["unknown", "new", "a"], 0)
     assert nodes.pick(0) == ("new", 0)
     nodes.mark_failed("new", 0)
     nodes.mark_failed("b", 0)
     assert nodes.pick(1000)[0] != "a"
     assert nodes.pick(LEAVING_MS, avoid=["b", "new"]) == ("a", 0)
-
-
-def test_the_number_of_endpoints_is_bounded() -> None:
-    nodes = Endpoints(["a"], FixedRandom())
-    nodes.mark_leaving("a", [f"n{number}" for number in range(1000)], 0)
-    assert len(list(nodes)) == ENDPOINTS_MAX
 
 
 def test_there_must_be_a_node() -> None:

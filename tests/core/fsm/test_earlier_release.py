@@ -1,4 +1,4 @@
-"""Nodes of different releases apply one log, so they must compute the same events and states."""
+"""A log that an earlier release has stored or replicated gives the same events and states."""
 
 import contextlib
 import hashlib

@@ -261,7 +261,6 @@ def test_viewers_do_not_displace_a_members_proof_and_the_recovery_ends_their_war
     for number in range(UNMATCHED_MAX):
         node.examine(old.state, Shown(higher, str(number), read_only=True), 0)
     assert node.due(old.state, 0) == proof + b"member"
-    assert node.due(replace(old.state, feature_level=11), RESEND_MS) == proof
     node.on_barrier(old.state, [node.barrier_due(old.state)], 0)
     assert len(warnings(node, old.state)) == WARNINGS_MAX
     assert recovers(old, proof)

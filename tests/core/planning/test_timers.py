@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from coord.core import commands as c
+from coord.core.levels import MIN_LEVEL
 from coord.core.planning import planner as module
 from coord.core.planning.planner import REPORT_DELAY_MS, RETRY_MS
 from coord.core.planning.ranking import Probe
@@ -190,6 +191,7 @@ def test_a_new_leader_gives_an_owner_the_whole_time_again(cluster):
 
 
 def test_a_vacant_slot_records_how_long_it_waited_and_for_whom(cluster):
+    cluster.apply(c.RaiseLevel(level=MIN_LEVEL))
     start(cluster, "")
     for at_ms, member, evidence, cause, waited_ms in (
         (100, "a", "the first owner", Cause.VACANT, 100),
@@ -202,7 +204,7 @@ def test_a_vacant_slot_records_how_long_it_waited_and_for_whom(cluster):
         moved = last(cluster)
         assert (moved.evidence, moved.cause, moved.decide_ms) == (evidence, cause, waited_ms)
         assert (moved.actor, moved.at_ms, moved.verdicts[0].member) == ("", WALL_MS + at_ms, member)
-        cluster.apply(end(cluster, member, Cause.CLOSED))
+        cluster.apply(replace(end(cluster, member, Cause.CLOSED), at_ms=WALL_MS + at_ms))
 
 
 def test_a_grant_that_was_lost_is_repeated_after_the_retry_interval_or_a_change(cluster):
@@ -228,23 +230,21 @@ def test_a_hold_counts_from_the_expiry_and_keeps_its_time_of_detection(cluster):
 
 
 def test_a_delayed_handover_keeps_the_operators_reason(cluster):
-    cluster.apply(c.RaiseLevel(level=3))
+    cluster.apply(c.RaiseLevel(level=MIN_LEVEL))
     ask(start(cluster), to="b", reason="upgrade", actor="ann")
-    cluster.apply(c.Transfer(releases=(c.Release(handle=1, slot=0, term=1),)))
+    cluster.apply(c.Transfer(releases=(c.Release(handle=1, slot=0, term=1),), at_ms=WALL_MS))
     [reason] = plan(cluster)[0].reasons
     assert (reason.cause, reason.evidence, reason.actor) == (Cause.SWITCHOVER, "upgrade", "ann")
 
 
-@pytest.mark.parametrize(("level", "named"), [(5, False), (6, True)])
-def test_a_pause_ends_after_its_own_duration(cluster, level, named):
-    cluster.apply(c.RaiseLevel(level=level))
+def test_a_pause_ends_after_its_own_duration(cluster):
     start(cluster, **LONG)
     for at_ms in (100, 600):
         plan(cluster, at_ms)
         times = {"at_ms": WALL_MS + at_ms, "until_ms": WALL_MS + at_ms + 1500}
         cluster.apply(c.SetPause(request_id="", group="payments", paused=True, **times))
         assert plan(cluster) == []
-    times = {"at_ms": WALL_MS + 2100, "until_ms": (WALL_MS + 2100) * named}
+    times = {"at_ms": WALL_MS + 2100, "until_ms": WALL_MS + 2100}
     resume = c.SetPause(request_id="", group="payments", paused=False, **times)
     assert plan_exactly_at(cluster, 2100) == [resume]
     assert cluster.messages == ["payments: the pause is over"]

@@ -53,7 +53,7 @@ def test_a_follower_is_full_at_either_limit_until_it_replies_or_the_link_breaks(
             assert not progress.full
             progress.record_send(1, size)
         assert progress.full
-        assert not progress.reconnected(1).full
+        assert not progress.reconnected().full
         progress.record_reply(progress.sequence, 1)
 
 

@@ -7,9 +7,7 @@ import pytest
 from coord.core.nodes import Node
 from coord.engine.interface import RaftRole
 from coord.store.v1.command_pb2 import Command
-from coord.store.v1.peer_pb2 import AppendReply, SnapshotChunk
 from tests.support.engine.cluster import SETTINGS, Bottleneck, Cluster
-from tests.support.engine.single_engine import SingleEngine
 
 MB = 1_000_000
 
@@ -209,40 +207,3 @@ def test_the_log_that_is_kept_for_a_transfer_is_bounded():
     assert cluster.status(cluster.head).first_index > cluster.goal
     cluster.goal = cluster.status(cluster.head).last_index
     cluster.until(cluster.caught_up, 20)
-
-
-# ---- beside earlier releases ----
-
-
-@pytest.mark.parametrize("dies", [False, True])
-def test_a_follower_that_knows_no_parts_counts_as_alive_while_it_gets_the_entry_whole(dies):
-    cluster = Lagging(commands=[bytes(MB)])
-    send = cluster.send
-
-    def send_without_parts(name, other, message):
-        if message.HasField("append"):
-            message.append.ClearField("part")
-        send(name, other, message)
-
-    cluster.send = send_without_parts
-    cluster.start(cluster.late)
-    cluster.run(0.1)
-    cluster.stop(cluster.healthy[0])
-    if dies:
-        cluster.run(1)
-        cluster.stop(cluster.late)
-        cluster.run(1)
-    else:
-        cluster.until(cluster.caught_up)
-    assert cluster.is_undisturbed() != dies
-
-
-def test_a_leader_that_starts_with_a_large_chunk_is_told_where_to_continue():
-    node = SingleEngine()
-    chunk = SnapshotChunk(last_index=9, last_term=1, total_bytes=9, data=b"first")
-    node.deliver("n2", 1, snapshot_chunk=chunk)
-    ready = node.deliver("n2", 2, append={"previous_index": 9, "previous_term": 1, "sequence": 1})
-    assert [message.append_reply.reset for _, message in ready.outbox] == [True]
-    replies = [message.append_reply for _, message in node.step(0.1).outbox]
-    assert replies == [AppendReply(sequence=2, snapshot_bytes=5)]
-    assert node.step(0.05).outbox == []

@@ -127,11 +127,3 @@ def sent_within(node, seconds):
         messages = tick(node, 0.01)
         sent += node.step(0).outbox if messages is None else messages
     return sent
-
-
-def test_a_follower_with_part_of_a_snapshot_offers_to_resume_without_further_input(follower):
-    chunk = {"last_index": 9, "last_term": 2, "total_bytes": 100, "data": bytes(40)}
-    follower.deliver("n2", 2, snapshot_chunk=chunk)
-    assert not follower.append("n2", 2, (9, 2)).success
-    sent = sent_within(follower, 0.15)
-    assert [message.append_reply.snapshot_bytes for _, message in sent] == [40]

@@ -46,11 +46,13 @@ def snapshot_file(version, payload=b"state", nodes=b"", sizes=None):
 @pytest.mark.parametrize(
     ("version", "payload", "nodes"), [(1, b"state", b""), (2, b"state", b"n"), (3, LEVELLED, b"n")]
 )
-def test_a_snapshot_has_the_lowest_format_that_fits(disk, version, payload, nodes):
+def test_a_snapshot_of_any_format_is_read_and_saved_in_the_newest(disk, version, payload, nodes):
     saved = replace(SNAPSHOT, payload=payload, nodes=nodes)
+    disk.append(snapshot.NAME, snapshot_file(version, payload, nodes))
+    assert SnapshotStore(disk).load() == saved
     disk.append(snapshot.NEW, b"left over")
     SnapshotStore(disk).save(saved)
-    assert disk.read(snapshot.NAME) == snapshot_file(version, payload, nodes)
+    assert disk.read(snapshot.NAME) == snapshot_file(3, payload, nodes)
     assert SnapshotStore(disk).load() == saved
 
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.engine.storage.snapshot import NAME, Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import Snapshot, SnapshotStore
 from coord.errors import StorageError
 from tests.support.randomness import SeededRandom
 from tools.sim.env.disk import MemoryDisk, PowerLoss
@@ -90,9 +90,7 @@ def test_an_unreadable_disk_is_not_treated_as_empty() -> None:
         SnapshotStore(disk).load()
 
 
-def test_the_configuration_is_stored_and_without_one_the_format_stays_1() -> None:
+def test_the_configuration_is_stored() -> None:
     disk = MemoryDisk()
     SnapshotStore(disk).save(replace(FIRST, nodes=b"a list"))
     assert SnapshotStore(disk).load() == replace(FIRST, nodes=b"a list")
-    SnapshotStore(disk).save(FIRST)
-    assert disk.read(NAME)[4:6] == (1).to_bytes(2, "little")

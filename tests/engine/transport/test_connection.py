@@ -29,16 +29,13 @@ def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fragments", [False, True])
-async def test_messages_arrive_in_order_except_that_small_ones_pass_fragments(fragments) -> None:
+async def test_messages_arrive_in_order_except_that_small_ones_pass_fragments() -> None:
     async with pair() as (one, two):
-        assert one.links.connected[PEER].takes_fragments
-        one.links.connected[PEER].takes_fragments = fragments
         sizes = [0, 7 << 20, 1, 100_000, 0, 5 << 20, 3] + [10] * 200
         for number, size in enumerate(sizes):
             assert one.send(PEER, str(number), bytes(size))
         await until(lambda: len(two.received) == len(sizes))
-        order = sorted(range(len(sizes)), key=lambda number: fragments and sizes[number] > 10)
+        order = sorted(range(len(sizes)), key=lambda number: sizes[number] > 10)
         assert [text for _, text in two.received] == [str(number) for number in order]
 
 
@@ -50,10 +47,8 @@ async def test_a_large_message_that_is_still_queued_is_not_queued_again() -> Non
         assert two.received == [(N1, "first"), (N1, "second")]
 
 
-@pytest.mark.parametrize("fragments", [False, True])
-async def test_a_slow_reader_is_disconnected_before_the_buffer_grows(fragments) -> None:
+async def test_a_slow_reader_is_disconnected_before_the_buffer_grows() -> None:
     async with pair() as (one, _two):
-        one.links.connected[PEER].takes_fragments = fragments
         padding = bytes(4 << 20)
         sent = 0
         while one.send(PEER, str(sent), padding):
@@ -87,7 +82,7 @@ async def test_an_oversized_frame_is_refused_even_from_a_peer() -> None:
     node = Node(N1, address_table(N1, N3))
     async with running(node):
         reader, writer = await connect_raw(node)
-        hello = Hello(cluster_id="c1", node="n3", to="n1", config_digest=b"same")
+        hello = Hello(cluster_id="c1", node="n3", to="n1", nodes_digest=b"same")
         writer.write(framed(Envelope(hello=hello)) + bytes(4))
         await until(lambda: node.linked(N3))
         writer.write((FRAME_BYTES + 1).to_bytes(4, "big"))

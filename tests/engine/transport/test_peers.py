@@ -334,11 +334,11 @@ async def test_a_late_frame_does_not_establish_a_timed_out_link() -> None:
 @pytest.mark.parametrize(
     ("hello", "reason"),
     [
-        (Hello(cluster_id="c2", node="n3", to="n1", config_digest=b"same"), "another cluster"),
-        (Hello(cluster_id="c1", node="n9", to="n1", config_digest=b"same"), "has no peer named"),
-        (Hello(cluster_id="c1", node="n1", to="n1", config_digest=b"same"), "has no peer named"),
-        (Hello(cluster_id="c1", node="n3", to="n2", config_digest=b"same"), "third node's address"),
-        (Hello(cluster_id="c1", node="n3", to="n1", config_digest=b"old"), "configurations"),
+        (Hello(cluster_id="c2", node="n3", to="n1", nodes_digest=b"same"), "another cluster"),
+        (Hello(cluster_id="c1", node="n9", to="n1", nodes_digest=b"same"), "has no peer named"),
+        (Hello(cluster_id="c1", node="n1", to="n1", nodes_digest=b"same"), "has no peer named"),
+        (Hello(cluster_id="c1", node="n3", to="n2", nodes_digest=b"same"), "third node's address"),
+        (Hello(cluster_id="c1", node="n3", to="n1", nodes_digest=b"old"), "configurations"),
     ],
     ids=["other cluster", "unknown name", "own name", "wrong address", "other configuration"],
 )
@@ -401,7 +401,7 @@ async def test_with_tls_only_nodes_with_their_own_certificate_are_linked(tmp_pat
         await until(lambda: two.received == [(N1, "secret")])
 
         hello = framed(
-            Envelope(hello=Hello(cluster_id="c1", node="n1", to="n2", config_digest=b"same"))
+            Envelope(hello=Hello(cluster_id="c1", node="n1", to="n2", nodes_digest=b"same"))
         )
         nameless = ssl.create_default_context(cafile=str(tmp_path / "ca.crt"))
         for tls in (None, nameless):

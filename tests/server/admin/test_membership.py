@@ -84,12 +84,6 @@ async def test_a_wildcard_cannot_be_advertised(serving: Any) -> None:
         assert env.node.state.roster.epoch == 1
 
 
-async def test_a_membership_change_is_refused_until_all_nodes_are_upgraded(serving: Any) -> None:
-    async with upgraded(serving) as env:
-        add_report(env.node, "n2", feature_level=1)
-        assert "upgrade every node first" in (await refusal(env.admin.AddNode(n4())))[1]
-
-
 async def test_a_learner_is_promoted_once_it_has_caught_up(serving: Any) -> None:
     async with upgraded(serving) as env:
         node = env.node

@@ -8,8 +8,8 @@ import pytest
 from coord.api.v1 import admin_pb2
 from coord.core.state import FailoverMode
 from coord.store.v1 import record_pb2
-from coord.wire.conditions import set_conditions
 from coord.wire.states import decode_state
+from tests.support.statuses import complete
 
 
 async def test_the_status_shows_nodes_groups_and_warnings(serving: Any) -> None:
@@ -45,7 +45,7 @@ async def test_conditions_and_summaries_do_not_depend_on_the_text(serving, noise
             source.ClearField("condition")
             for index, details in enumerate(source.warning_details):
                 source.warnings[index] = details.message = noise
-        set_conditions(status)
+        complete(status)
         return status.condition, status.groups[-1].summary
 
     async with serving() as env:

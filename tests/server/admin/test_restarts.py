@@ -45,9 +45,9 @@ SESSION = types_pb2.PendingSetting(name="member.zone", agent=True)
 class Database(OneNode):
     """A node with the group "g", whose primary is "a"."""
 
-    def __init__(self, members="abc", *, strict=False, level=RESTART_LEVEL):
+    def __init__(self, members="abc", *, strict=False):
         super().__init__()
-        self.apply(RaiseLevel(level=level))
+        self.apply(RaiseLevel(level=RESTART_LEVEL))
         self.create("g", lease_ms=60_000)
         self.pending, self.warnings = {}, {}
         status = RestartStatus(ready=True, runs_on_standby=True, needs_standby=strict)
@@ -158,19 +158,14 @@ async def test_a_failed_standby_comes_first_or_has_to_be_drained():
 
 async def test_a_server_that_would_not_start_again_is_not_stopped():
     node = Database()
-    released = {"warnings": [f"{WOULD_NOT_START}: noise"]}
-    coded = {"warnings": ["noise"], "warning_details": [{"code": "would_not_start"}]}
-    for reported in (released, coded):
-        node.warnings["a"] = reported
-        with pytest.raises(Conflict, match=r"a: .*noise"):
-            await node.plan()
-    node.warnings["a"] = released | {"warning_details": [{"code": "wal_kept"}]}
+    node.warnings["a"] = {"warnings": ["noise"], "warning_details": [{"code": "would_not_start"}]}
+    with pytest.raises(Conflict, match=r"a: .*noise"):
+        await node.plan()
+    node.warnings["a"] = {"warnings": [WOULD_NOT_START], "warning_details": [{"code": "wal_kept"}]}
     assert await node.plan()
 
 
-async def test_older_nodes_and_an_older_primary_are_refused():
-    with pytest.raises(Conflict, match="upgrade and start all nodes"):
-        await Database(level=RESTART_LEVEL - 1).plan()
+async def test_a_primary_that_cannot_restart_is_refused():
     node = Database()
     node.report("a", restart=None)
     with pytest.raises(Conflict, match="a cannot be restarted"):

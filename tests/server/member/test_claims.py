@@ -22,6 +22,7 @@ SDK_LOCK = {
     "capacity": 1,
     "host_clock": "rtc",
     "lock": pb.LOCK_MODE_NO_WAIT,
+    "random_request_id": True,
 }
 
 
@@ -141,26 +142,15 @@ async def test_an_alias_is_the_resume_token_of_its_session(node):
     assert await node.open(resume_token=second.id) == node.state.members["g"]["a"].queued.id
 
 
-@pytest.mark.parametrize(
-    ("level", "fields"),
-    [
-        (CLAIM_LEVEL, SDK_LOCK),
-        (CLAIM_LEVEL, SDK_LOCK | {"lock": None, "host_clock": ""}),
-        (CLAIM_LEVEL - 1, {}),
-    ],
-)
-async def test_the_sdks_locks_and_older_clusters_have_no_aliases(level, fields):
-    node = Node()
-    node.apply(RaiseLevel(level=level))
-    first, second = await copies(node, **fields)
+async def test_the_sdks_locks_have_no_aliases(node):
+    first, second = await copies(node, **SDK_LOCK)
     await node.commands.claim([first.id + bytes(16)], 700)
     assert first == second == node.state.session_of("g", first.member)
     assert not any(isinstance(command, Claim) for command in node.submitted)
 
 
-@pytest.mark.parametrize("field", ["member", "request_id", "incarnation", "host_clock"])
-async def test_a_copy_from_another_client_neither_gets_nor_ends_a_lock(node, field):
-    request = SDK_LOCK | {field: "" if field == "host_clock" else "x"}
+async def test_a_copy_from_another_client_neither_gets_nor_ends_a_lock(node):
+    request = SDK_LOCK | {"random_request_id": False}
     first, second = await asyncio.gather(
         node.open(**request), node.open(**request), return_exceptions=True
     )

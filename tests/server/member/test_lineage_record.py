@@ -34,8 +34,8 @@ class Group:
         self.env, self.directory, self.servers = env, directory, {}
         self.reads = self.silent_reads = 0
 
-    async def start(self, level=3, names=BOTH):
-        self.env.node.apply(RaiseLevel(level=level))
+    async def start(self, names=BOTH):
+        self.env.node.apply(RaiseLevel(level=3))
         self.env.node.create("g")
         self.members = []
         for name in names:
@@ -175,21 +175,6 @@ async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
         with pytest.raises(Conflict, match="newer lineage"):
             await group.primary.refresh(promotable=("a",))
         assert group.stored == before
-
-
-async def test_below_level_3_only_the_members_are_recorded(serving, tmp_path):
-    async with serving() as env:
-        group = await Group(env, tmp_path).start(level=0)
-        assert (group.stored.heirs, group.stored.lineage) == (("a", "b"), None)
-        request = member_pb2.HeirsRequest(
-            group="g", slot_term={"term": group.term}, data="db", lineage={"sequence": 1}
-        )
-        assert not (await env.members.Heirs(request)).HasField("lineage")
-        assert group.stored.lineage is None
-        request.data, request.replaces_data = "new", "db"
-        assert "has the data db" in (await refusal(env.members.Heirs(request)))[1]
-        await env.admin.Failover(admin_pb2.FailoverRequest(group="g", to="b"))
-        assert not group.stored.slots[0].forced
 
 
 async def test_an_older_agent_and_a_restore_clear_the_record(serving, tmp_path):

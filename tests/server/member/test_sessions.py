@@ -9,7 +9,7 @@ from coord.api.v1 import failsafe_pb2
 from coord.api.v1 import member_pb2 as pb
 from coord.config.access import Role
 from coord.core.commands import Ending, RaiseLevel, Release, Transfer
-from coord.core.levels import FAILSAFE_LEVEL, LINEAGE_LEVEL, LOCK_LEVEL
+from coord.core.levels import FAILSAFE_LEVEL, LOCK_LEVEL
 from coord.core.state import Cause, Lineage, Session
 from coord.errors import (
     AlreadyExists,
@@ -80,14 +80,16 @@ async def test_a_withdrawn_open_that_is_queued_ends_when_it_starts(node):
 async def test_a_second_process_with_the_same_request_id_neither_gets_nor_ends_the_session(
     node, field, lock
 ):
-    first, second = ({"request_id": "r", "lock": lock, field: text} for text in "12")
+    first, second = (
+        {"request_id": "r", "lock": lock, "random_request_id": True, field: text} for text in "12"
+    )
     session = await node.open(**first)
     with pytest.raises(AlreadyExists, match="same request id") as refused:
         await node.open(**second)
     assert refused.value.facts["lease_ms"] == str(session.ttl_ms)
     with pytest.raises(SessionLost):
         await node.open(**second, withdrawn=True)
-    assert await node.open(**first) == session
+    assert (await node.open(**first)).handle == session.handle
 
 
 async def test_a_locks_retry_gets_its_session_only_if_its_request_id_is_declared_random(node):
@@ -136,7 +138,8 @@ async def test_a_retried_queued_open_gets_the_session_of_its_own_process(node, s
     await node.open("b")
     if started:
         node.end(old)
-    assert await node.open(**request) == (node.state.session_of("g", "a") if started else queued)
+    again = await node.open(**request)
+    assert (again.id if started else again).startswith(queued)
 
 
 @pytest.mark.parametrize("started", [False, True])
@@ -189,7 +192,7 @@ async def test_not_even_an_admin_gets_a_session_by_repeating_its_request(node):
 async def test_a_retry_gets_its_session_at_a_node_that_does_not_identify_callers(node):
     with called_by("svc"):
         session = await node.open(request_id="r")
-    assert await node.open(request_id="r") == session
+    assert (await node.open(request_id="r")).handle == session.handle
 
 
 @pytest.mark.parametrize("deleted", [False, True])
@@ -226,7 +229,7 @@ async def test_a_full_cluster_refuses_new_opens_outside_the_log(node, monkeypatc
     with pytest.raises(TooMuch, match="1 sessions"):
         await node.open("b")
     assert len(node.submitted) == 1
-    assert await node.open(request_id="r") == session
+    assert (await node.open(request_id="r")).handle == session.handle
 
 
 # ---- release and close ----
@@ -307,28 +310,13 @@ async def test_a_witness_ends_only_the_session_that_names_it(node, lags):
 LINEAGE = {"sequence": 3, "writer": "w", "position": "p", "confirmed": "c", "settled": ("s",)}
 
 
-@pytest.mark.parametrize("lags", [False, True])
-async def test_the_owner_records_heirs_and_lineage(node, lags):
+async def test_the_owner_records_heirs_and_lineage(node):
     session = await node.open()
-    with node.lagging():
-        node.apply(RaiseLevel(level=LINEAGE_LEVEL))
-    if not lags:
-        await node.read_barrier()
     group = await node.heirs(data="d", heirs=["a"], lineage=LINEAGE, session_id=session.id)
     assert (group.data, group.heirs, group.lineage) == ("d", ("a",), Lineage(term=1, **LINEAGE))
-    assert (node.read_barriers, node.timeouts_ms[-1]) == (1, sessions.HEIRS_TIMEOUT_MS)
+    assert (node.read_barriers, node.timeouts_ms[-1]) == (0, sessions.HEIRS_TIMEOUT_MS)
     group = await node.heirs(data="e", replaces_data="d")
     assert (group.data, group.lineage) == ("e", None)
-
-
-async def test_below_their_feature_level_lineage_and_replacement_stay_out_of_the_log(node):
-    await node.open()
-    await node.heirs(data="d")
-    assert node.read_barriers == 0
-    await node.heirs(data="d", lineage=LINEAGE)
-    await node.heirs(data="d", replaces_data="x")
-    assert node.read_barriers == 2
-    assert {(one.lineage, one.replaces_data) for one in node.submitted[1:]} == {(None, "")}
 
 
 async def test_heirs_are_read_with_a_majority(node):

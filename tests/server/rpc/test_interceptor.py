@@ -32,12 +32,11 @@ async def test_an_error_carries_its_reason_and_metadata(serving: Any) -> None:
         assert (info.reason, dict(info.metadata)) == ("NOT_FOUND", {"group": "nowhere"})
 
 
-async def test_a_call_for_another_cluster_is_recognized_by_its_fact_or_its_text(serving):
+async def test_a_call_for_another_cluster_is_recognized_by_its_fact(serving):
     async with serving() as env:
         request, named = discovery_pb2.GetPrimaryRequest(group="g"), [(CLUSTER_ID_KEY, b"other")]
         error = await rpc_error(env.discovery.GetPrimary(request, metadata=named))
         assert is_foreign_error(Unavailable("reworded", **info_of(error).metadata))
-        assert is_foreign_error(Unavailable(error.details()))  # As from an older node.
         assert not is_foreign_error(Unavailable("no leader"))
 
 

@@ -48,7 +48,7 @@ class Node:
             name=name,
             addresses=addresses,
             listen="127.0.0.1:0",
-            hello=Hello(cluster_id="c1", incarnation=name.encode(), config_digest=b"same"),
+            hello=Hello(cluster_id="c1", incarnation=name.encode(), nodes_digest=b"same"),
             rng=ConstantRandom(),
             on_message=lambda peer, envelope: self.received.append(
                 (peer, envelope.node_message.call.method)

@@ -49,14 +49,3 @@ def _docstrings_with_examples(root):
 def read_programs(release) -> dict[str, str]:
     with tarfile.open(release.folder / ARCHIVE) as archive:
         return {one.name: archive.extractfile(one).read().decode() for one in archive}
-
-
-def distinct_releases(releases, names):
-    """One release for each version of the program that consists of these files."""
-    versions = {}
-    for release in releases:
-        sources = read_programs(release)
-        if names[0] in sources:
-            code = tuple(ast.dump(ast.parse(sources.get(name, ""))) for name in names)
-            versions.setdefault(code, release)
-    return list(versions.values())

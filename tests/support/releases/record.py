@@ -13,7 +13,9 @@ It writes into tests/releases/recorded/COMMIT:
     LANGUAGE-programs.tar.xz
                      the example, README and guide of each SDK that sdk_programs.py lists
 
-Then add the commit to `RELEASES` in recordings.py, and its new programs to scenarios.py.
+The first four produce stored data, and stay. It deletes the others from earlier recordings, because
+only the previous release's programs must run. Then add the commit to `RELEASES` in recordings.py,
+and its new programs to scenarios.py.
 """
 
 import asyncio
@@ -141,6 +143,9 @@ def main() -> None:
     (target / "state.binpb").write_bytes(replay_state(target / "disk"))
     (target / "formats.binpb").write_bytes(describe_protos())
     (target / "coord.tar.xz").write_bytes(pack_package())
+    for pattern in ("*/*programs.tar.xz", "*/public-names.txt"):
+        for outdated in RECORDED.glob(pattern):
+            outdated.unlink()
     (target / ARCHIVE).write_bytes(pack_programs(ROOT))
     for language in SOURCES:
         record_sdk_programs(target.name, language)

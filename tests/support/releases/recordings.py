@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
 from coord.core.levels import RECORDED_LEVEL
@@ -94,9 +93,3 @@ RELEASES = (
 """Oldest first. This release opens the data of each."""
 PREVIOUS = RELEASES[-1]
 """The only one that it runs beside, and whose programs it runs."""
-
-
-def releases_below(level: int) -> pytest.MarkDecorator:
-    """Limits a test to the releases that lack this feature level."""
-    older = [release for release in RELEASES if release.level < level]
-    return pytest.mark.parametrize("release", older, indirect=True, ids=lambda one: one.commit)

@@ -180,10 +180,7 @@ def testing_helpers(host, name):
 def locks(host, name):
     names = "customers = ['x', 'y']\ndef send_report(*what): print('sent', *what)\n"
     others = "".join(path.read_text() for path in sorted(host.folder.glob("lock-[12].py")))
-    uses = 2
-    if "def send_reports" in others:  # The decorator, since 0.3.0. Its call takes a term.
-        others += "send_reports()\n"
-        uses += 1
+    others += "send_reports()\n"
     with host.member("reports") as holder:
         term = holder.until_primary(timeout_ms=int(TIMEOUT_S * 1000)).term
         program = host.script(names + host.read(name) + others + host.read(name))
@@ -191,8 +188,8 @@ def locks(host, name):
         assert "sent" not in program.output()
     output = program.finish()
     assert f"sent x {term + 1}\nsent y {term + 1}\n" in output
-    assert f"sent {term + uses}\n" in output
-    assert "current_grant" not in others or f"sent {term + 2}\n" in output
+    assert f"sent {term + 3}\n" in output
+    assert f"sent {term + 2}\n" in output
 
 
 @runs("docstrings.py")
@@ -212,20 +209,7 @@ def docstrings(host, _):
     """).finish()
 
 
-@runs("guarantees-0.py")
-def guarded_write(host, name):
-    host.sql("ledger.db", "CREATE TABLE payments (id, amount)")
-    host.script(f"""
-        import coord.sync
-        payment_id, amount = 1, 5
-        with coord.sync.Member("payments", "a") as member:
-            member.until_primary()
-            exec({host.read(name)!r})
-    """).finish()
-    assert host.sql("ledger.db", "SELECT * FROM payments") == [(1, 5)]
-
-
-@runs("install-0.py", "install-manually-0.py")
+@runs("install-manually-0.py")
 def certificates(host, name):
     """This fragment creates a member, but does not start it."""
     authority = pki.authority("test")
@@ -236,7 +220,7 @@ def certificates(host, name):
     host.script("import coord\n" + host.with_our_addresses(name)).finish()
 
 
-@runs("examples/payments/gateway.py examples/payments/customers.py examples/payments/claims.py")
+@runs("examples/payments/gateway.py examples/payments/customers.py")
 def payments(host, name):
     def books(primary):
         return host.sql("payments.db", f"SELECT 1 FROM payments WHERE term = {primary.term}")
@@ -261,7 +245,7 @@ def regions(host, name):
         host.hand_over(program, answers, status=CTRL_C)
 
 
-@runs("examples/workers/worker.py examples/workers/jobs.py")
+@runs("examples/workers/worker.py")
 def workers(host, name):
     def runs_a_job(primary):
         host.sql("jobs.db", "INSERT INTO jobs VALUES (random(), 'account', 0, NULL)")

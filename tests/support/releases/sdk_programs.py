@@ -1,17 +1,13 @@
-"""The examples and manual pages of a release's SDKs in `sdk/`, with an archive for each language.
-
-python -m tests.support.releases.sdk_programs COMMIT LANGUAGE    adds one to a recorded release
-"""
+"""The examples and manual pages of a release's SDKs in `sdk/`, with an archive per language."""
 
 import io
 import re
 import subprocess
-import sys
 import tarfile
 from pathlib import Path
 
 from tests.support.releases.programs import pack_sources
-from tests.support.releases.recordings import RECORDED, RELEASES
+from tests.support.releases.recordings import RECORDED
 from tests.support.requirements import ROOT
 
 SOURCES = {
@@ -42,10 +38,6 @@ def record_sdk_programs(commit: str, language: str) -> None:
     _archive(RECORDED / commit, language).write_bytes(pack_sources(_read_tar(committed)))
 
 
-def releases_with(language: str) -> list:
-    return [one for one in RELEASES if _archive(one.folder, language).exists()]
-
-
 def read_sdk_programs(release, language: str) -> dict[str, str]:
     """The text of each file, by its path in the release's checkout."""
     return _read_tar(_archive(release.folder, language).read_bytes())
@@ -53,7 +45,3 @@ def read_sdk_programs(release, language: str) -> dict[str, str]:
 
 def code_blocks(page: str, language: str) -> list[str]:
     return re.findall(rf"^```{language}\n(.*?)^```", page, re.M | re.S)
-
-
-if __name__ == "__main__":
-    record_sdk_programs(*sys.argv[1:])

@@ -1,16 +1,15 @@
-"""What one version of coord can store. It also runs as a script beside an earlier release, so it
-uses only names that all of them have."""
+"""What one version of coord can store. It also runs as a script beside the previous release, so it
+uses only names that both have."""
 
 import json
 import sys
 from dataclasses import fields, is_dataclass
 from enum import IntEnum
-from importlib import import_module
-from importlib.util import find_spec
 from typing import get_args, get_type_hints
 
 import coord
 from coord.core.commands import Command
+from coord.core.fsm.machine import apply
 from coord.core.state import State
 from coord.wire.commands import decode_command
 
@@ -35,12 +34,11 @@ def enum_values(hint):
 
 def outcome_of(entry):
     """The events of a log entry, given in hex, as the digest covers them."""
-    package = "coord.core.fsm" if find_spec("coord.core.fsm") else "coord.core"
     try:
         command = decode_command(bytes.fromhex(entry))
     except ValueError as error:
         return f"the node stops: {error}"
-    return repr(import_module(f"{package}.machine").apply(State(), 1, command))
+    return repr(apply(State(), 1, command))
 
 
 if __name__ == "__main__":

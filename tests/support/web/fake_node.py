@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -18,6 +19,7 @@ from coord.node.cluster_clock import ClusterClock
 from coord.node.interface import Header, MemberFacts
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
+from tests.support.statuses import complete
 
 NODES = (NodeName("n1"), NodeName("n2"), NodeName("n3"))
 
@@ -155,6 +157,8 @@ class FakeApi:
         response = self.responses.get(method, NotFound("there is no such group"))
         if isinstance(response, Exception):
             raise response
+        if method == "GetStatus":
+            response = complete(deepcopy(response))
         return response.SerializeToString()
 
     def set_status(self, *groups: types_pb2.Group, **status: Any) -> None:

@@ -89,4 +89,4 @@ def test_the_original_runs_if_no_copy_can(copy, install, monkeypatch, spare, sta
 def test_an_updated_standby_counts_only_if_it_has_a_copy():
     codes = ("update_not_in_use", "server_files_replaced")
     group = Group(members=[{"state": "live", "warning_details": [{"code": one}]} for one in codes])
-    assert [can_take_over(member, group) for member in group.members] == [True, False]
+    assert [can_take_over(member) for member in group.members] == [True, False]
