@@ -23,6 +23,10 @@ CLIENT = """
 import { Client, configFromEnv } from 'coordSDK'
 const client = new Client(configFromEnv())
 """
+STOPPING = """
+const stopping = new AbortController()
+process.on('SIGTERM', () => stopping.abort())
+"""
 # By a word that identifies a block of the manual: its name, and the code before and after it.
 BLOCKS = {
     "working under term": ("readme", "", ""),
@@ -31,6 +35,12 @@ BLOCKS = {
         CLIENT + "const settle = async (id, term, signal) => [id, typeof term, signal.aborted]\n",
         "console.log('total', total.join())",
     ),
+    "createServer": (
+        "server",
+        CLIENT + STOPPING + "const save = async (request, term) => console.log('saved', term)\n",
+        "await client.close()",
+    ),
+    "runCommand": ("command", CLIENT + STOPPING, ""),
     "watchPrimary": (
         "watch",
         CLIENT
@@ -48,16 +58,6 @@ BLOCKS = {
           await new Promise((resolve) => signal.addEventListener('abort', resolve))
           console.log('served', term)
         }
-        """,
-        "",
-    ),
-    "settleOnePayment": (
-        "guide",
-        """
-        const settleOnePayment = (term, signal) => new Promise((resolve) => {
-          console.log('settling', typeof term)
-          signal.addEventListener('abort', resolve)
-        })
         """,
         "",
     ),
@@ -163,14 +163,18 @@ async def test_the_members_take_turns_and_a_watch_follows(cluster, start, monkey
     await until_printed(watch, "c serves")
     assert await http_status(port) == 200
 
-    last = await start("guide.mjs")
+    monkeypatch.setenv("PORT", str(cluster.spare_ports[1]))
+    server = await start("server.mjs", "d")
     assert await stop(service) == 0
-    await until_printed(last, "settling bigint")
+    await until_printed(watch, "d serves")
+    assert await http_status(cluster.spare_ports[1]) == 200
+    assert await stop(server) == 0
 
 
 async def test_the_lock_and_the_unit_test_end_with_their_results(cluster, start):
-    for name, result in {"lock.mjs": "total 17,bigint,false", "unit.mjs": "served 7n"}.items():
-        process = await start(name)
+    results = {"lock": "total 17,bigint,false", "unit": "served 7n", "command": "billed"}
+    for name, result in results.items():
+        process = await start(f"{name}.mjs", "echo billed")
         await until_printed(process, result)
         assert await asyncio.wait_for(process.wait(), 60) == 0
     async with coord.lock("orders/17", endpoints=cluster.endpoints, create=True, timeout_ms=0):

@@ -126,7 +126,7 @@ async def test_a_reason_is_one_short_line(serving, reason):
             await env.members.Heartbeat(env.node.loss(reason))
 
 
-async def test_nothing_is_written_while_older_nodes_remain(serving):
+async def test_nothing_is_written_below_the_feature_level(serving):
     async with serving(Node(SERVING_LEVEL - 1)) as env:
         requests = len(env.node.state.requests)
         await env.members.Heartbeat(env.node.loss())

@@ -62,7 +62,7 @@ def test_members_that_renew_as_often_as_databases_are_safe_and_stay_primary(monk
     assert result.faults
 
 
-def test_an_old_node_reports_its_own_level_while_wall_clocks_jump():
+def test_nodes_are_upgraded_while_wall_clocks_jump():
     result = Campaign(vouching=True).run("770004")
     assert result.violations + result.liveness_failures == []
 
