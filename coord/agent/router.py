@@ -98,7 +98,7 @@ class ManagedRouter:
 
     async def _watch(self, process: GuardedProcess, processes: GuardianClient) -> ExitStatus:
         """Waits for the router's end, and kills it if its main thread does not run any more. That
-        of a healthy router of any release wakes every second or so."""
+        of a healthy router wakes every second or so."""
         rule = None
         while not (await asyncio.wait([process.ended], timeout=hangs.SAMPLE_S))[0]:
             if rule is None and process.pid.done():

@@ -75,7 +75,7 @@ class Nodes(Client):
         drained_term: int = 0,
         leave: bool = False,
     ) -> discovery_pb2.ReportRouterResponse:
-        """Raises CoordError, also if the nodes are of a release without routers."""
+        """Raises CoordError."""
         request = discovery_pb2.ReportRouterRequest(
             group=self._group, router=router, status=status, drained_term=drained_term, leave=leave
         )

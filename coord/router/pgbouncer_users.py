@@ -29,14 +29,14 @@ Users = Mapping[bytes, bytes]
 
 def parse_users(content: bytes) -> tuple[Users, str]:
     """The users above the first bad line, and what is wrong with that line, without its text."""
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        content = content.decode("utf-16", "replace").encode()
     users: dict[bytes, bytes] = {}
     for number, text in enumerate(content.splitlines(), 1):
         line = text.removeprefix(codecs.BOM_UTF8).strip()
         if not line or line.startswith((b";", b"#")):
             continue
-        if b"\0" in line or not (match := _LINE.match(line)):
+        if b"\0" in line:
+            return users, f"line {number} has a zero byte; save the file as UTF-8"
+        if not (match := _LINE.match(line)):
             return users, f'line {number} is not of the form "NAME" "SECRET"'
         if len(match[1]) > _NAME_BYTES_MAX or len(match[2]) > _SECRET_BYTES_MAX:
             return users, f"line {number} has a name or secret that is too long for PgBouncer"

@@ -32,8 +32,6 @@ REPORT_RETRY_S: Final = 0.1
 """For a report that a planned move waits for."""
 REPORT_OFTEN_S: Final = 0.25
 """The interval of reports in a drain, and of those that ask for targets."""
-DRAIN_SHARE: Final = 0.9
-"""The part of an older node's drain timeout that requests get. The rest is for ending them."""
 
 
 async def first_of(*work: Coroutine[Any, Any, object]) -> None:
@@ -163,8 +161,6 @@ class Router:
         return await self._logins.admit(self._nodes, member, address)
 
     def _on_targets(self, response: discovery_pb2.ReportRouterResponse) -> None:
-        if not response.HasField("request_timeout"):
-            raise CoordError(f"routing to {self.settings.to} needs nodes of release 0.3.0 or later")
         view = View(cluster=str(self._nodes.directory.cluster.identity))
         listed = {
             Target(one.session, one.member, one.address): one.action for one in response.targets
@@ -295,13 +291,8 @@ class Router:
             log.info("registered as %s", self._identity.id)
         self._registered, self._report_error = True, None
         # A member that withdraws allows one wait for requests. Sessions need no second one.
-        routes.awaited = response.HasField("request_timeout") and (
-            settings.by_address or not settings.spreads
-        )
-        routes.request_timeout_s = (
-            response.request_timeout.ToMilliseconds()
-            or response.drain_timeout.ToMilliseconds() * DRAIN_SHARE
-        ) / 1000
+        routes.awaited = settings.by_address or not settings.spreads
+        routes.request_timeout_s = response.request_timeout.ToMilliseconds() / 1000
         pause_s = response.lease.ToMilliseconds() / 3000 or RETRY_S
         often = settings.spreads or DRAIN in targets.values()
         await asyncio.sleep(min(scaled(REPORT_OFTEN_S), pause_s) if often else pause_s)

@@ -46,15 +46,13 @@ class View:
     def of(cls, cluster: str, index: int, slot: types_pb2.Slot) -> Self:
         if not slot.owner:
             return cls(cluster=cluster, index=index, term=slot.term)
-        # Nodes of release 0.1.0 send no state.
-        implied = SlotState.DRAINING if slot.moving_to else SlotState.SERVING
         return cls(
             cluster=cluster,
             index=index,
             term=slot.term,
             owner=slot.owner,
             address=slot.owner_address,
-            state=slot.state or implied.value,
+            state=slot.state,
         )
 
     @property
@@ -86,6 +84,7 @@ def restore(settings: RouterSettings, directory: NodeDirectory) -> tuple[View, T
         view = View(**content["view"])
         if list(map(type, asdict(view).values())) != list(map(type, asdict(View()).values())):
             raise ValueError("a field has the wrong type")
+        # The files of release 0.2.0 have neither "to" nor "targets".
         saved_for = content["group"], content.get("to", "primary"), view.cluster
         if saved_for == (settings.group, settings.to, str(directory.cluster.identity)):
             return view, {

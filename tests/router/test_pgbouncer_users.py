@@ -26,7 +26,7 @@ def settle(file):
     "content",
     [
         TEXT.encode("utf-8-sig"),
-        TEXT.encode("utf-16"),
+        "; für den Laden\n".encode("latin-1") + TEXT.encode(),
         TEXT.strip().encode(),
         *(TEXT.replace("\n", end).encode() for end in ("\r\n", "\r", ' ""\n', " # x\n\n\t")),
         f'# "a" "b"\n; c\n"shop"\t"replaced"\n{TEXT}'.encode(),
@@ -94,8 +94,10 @@ def test_unusual_users_are_read_as_they_were_written(users):
     assert parse_users(format_users(users)) == (users, "")
 
 
-def test_a_file_that_ends_within_a_character_has_a_bad_line():
-    assert "line 3" in parse_users(TEXT.encode("utf-16") + b'"')[1]
+def test_a_file_in_utf_16_is_refused_with_the_remedy():
+    users, problem = parse_users(TEXT.encode("utf-16"))
+    assert not users
+    assert "save the file as UTF-8" in problem
 
 
 def test_the_copy_is_written_only_after_a_change_and_its_failure_is_reported(file, tmp_path):

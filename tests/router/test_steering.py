@@ -10,7 +10,7 @@ from coord.api.v1 import discovery_pb2, types_pb2
 from coord.client.transport.binding import Answer
 from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
-from coord.errors import CoordError, PermissionDenied, Rejected, Unauthenticated, Unavailable
+from coord.errors import PermissionDenied, Rejected, Unauthenticated, Unavailable
 from coord.router import router as routers
 from coord.router import routes
 from coord.router.addresses import resolve_member
@@ -23,9 +23,9 @@ from tools.polling import eventually
 A, B = "10.0.0.1:80", "10.0.0.2:80"
 
 
-def view(index, term, address=A, cluster="main", **slot):
+def view(index, term, address=A, cluster="main", state="serving"):
     owner = address and f"member-{term}"
-    slot = types_pb2.Slot(term=term, owner=owner, owner_address=address, **slot)
+    slot = types_pb2.Slot(term=term, owner=owner, owner_address=address, state=state)
     return View.of(cluster, index, slot)
 
 
@@ -36,10 +36,9 @@ class ScriptedNodes:
         self.current = None
         """None while the nodes are down."""
         self.reports = []
-        self.has_handshake = True
+        self.takes_reports = True
         self.on_view = None
-        self.request_timeout_s = 0
-        """0: the nodes are of release 0.2.0."""
+        self.request_timeout_s = 0.2
         self.targets = {}
         self.status = None
         self.refusals = {}
@@ -64,15 +63,13 @@ class ScriptedNodes:
     async def report(self, router, status=None, *, drained_term=0):
         if "report" in self.refusals:
             raise self.refusals["report"]
-        if not self.has_handshake:
-            raise CoordError("not implemented")
+        if not self.takes_reports:
+            raise Unavailable("no answer")
         self.reports.append(drained_term)
         response = discovery_pb2.ReportRouterResponse()
         response.lease.FromSeconds(3600)
-        response.drain_timeout.FromMilliseconds(200)
         self.status = status
-        if self.request_timeout_s:
-            response.request_timeout.FromSeconds(self.request_timeout_s)
+        response.request_timeout.FromMilliseconds(round(1000 * self.request_timeout_s))
         for address, action in self.targets.items():
             response.targets.add(
                 member="m", address=address, session=(A, B).index(address), action=action
@@ -161,14 +158,13 @@ async def test_a_new_term_at_the_same_address_ends_the_old_connections(routing):
         await proxy.until(A, "hold", "disconnect", A)
 
 
-@pytest.mark.parametrize("state", ["", "draining"])
-async def test_a_drain_is_reported_at_once_and_withdrawn_if_the_move_is_abandoned(routing, state):
+async def test_a_drain_is_reported_at_once_and_withdrawn_if_the_move_is_abandoned(routing):
     async with routing(view(1, 7)) as (nodes, proxy):
         await proxy.until(A)
-        nodes.publish(view(2, 7, state=state, moving_to="*"))
+        nodes.publish(view(2, 7, state="draining"))
         await eventually(lambda: nodes.reports[-1] == 7)
         nodes.publish(view(3, 7))
-        await proxy.until(A, "hold", "drain", A)
+        await proxy.until(A, "finish", "hold", "drain", A)
         await eventually(lambda: nodes.reports[-1] == 0)
 
 
@@ -176,7 +172,7 @@ async def test_connections_that_outlast_the_drain_are_closed(routing):
     async with routing(view(1, 7)) as (nodes, proxy):
         await proxy.until(A)
         proxy.idle = False
-        nodes.publish(view(2, 7, moving_to="*"))
+        nodes.publish(view(2, 7, state="draining"))
         await eventually(lambda: nodes.reports[-1] == 7)
         assert proxy.orders[-2:] == ["drain", "disconnect"]
 
@@ -188,7 +184,7 @@ async def test_callers_are_held_only_when_the_requests_in_flight_have_finished(
     async with routing(view(1, 7), request_timeout_s=3600) as (nodes, proxy):
         await proxy.until(A)
         proxy.idle = False
-        nodes.publish(view(2, 7, moving_to="*"))
+        nodes.publish(view(2, 7, state="draining"))
         await proxy.until(A, "finish")
         assert 7 not in nodes.reports
         proxy.idle = True
@@ -206,7 +202,7 @@ async def test_one_of_several_targets_is_in_use_until_it_is_drained(routing, tmp
         proxy.idle = True
         await eventually(lambda: nodes.status.in_use == [1])
         await eventually(lambda: "drain" in (tmp_path / FILE).read_text(), ignoring=(OSError,))
-    async with routing(to="owners", has_handshake=False) as (_, proxy):
+    async with routing(to="owners", takes_reports=False) as (_, proxy):
         await proxy.until(B)
 
 
@@ -221,12 +217,12 @@ async def test_a_proxy_is_replaced_after_two_unanswered_checks_but_not_after_one
             await asyncio.sleep(10)
 
 
-async def test_a_move_without_the_handshake_does_not_wait_for_the_drain(routing, monkeypatch):
+async def test_a_move_without_a_registration_does_not_wait_for_the_drain(routing, monkeypatch):
     monkeypatch.setattr(routes, "REQUEST_TIMEOUT_S", 3600)
-    async with routing(view(1, 1), has_handshake=False) as (nodes, proxy):
+    async with routing(view(1, 1), takes_reports=False) as (nodes, proxy):
         await proxy.until(A)
         proxy.idle = False
-        nodes.publish(view(2, 1, moving_to="*"))
+        nodes.publish(view(2, 1, state="draining"))
         await proxy.until("drain")
         nodes.publish(view(3, 2, B))
         await proxy.until("drain", "disconnect", B)
@@ -245,12 +241,12 @@ async def test_a_proxy_that_is_stuck_counts_as_failed(routing, monkeypatch):
 async def test_the_owner_gets_callers_again_if_the_nodes_vanish_during_a_drain(routing):
     async with routing(view(1, 1)) as (nodes, proxy):
         await proxy.until(A)
-        nodes.publish(draining := view(2, 1, moving_to="*"))
+        nodes.publish(draining := view(2, 1, state="draining"))
         await eventually(lambda: nodes.reports[-1] == 1)
         nodes.current = None
         await proxy.until("drain", A)
         nodes.current = draining
-        await proxy.until("drain", A, "hold", "drain")
+        await proxy.until("drain", A, "finish", "hold", "drain")
 
 
 async def test_a_stale_node_is_ignored_but_a_restored_cluster_is_followed(routing):
@@ -280,9 +276,9 @@ async def test_the_remembered_primary_is_used_only_if_no_node_answers(routing, t
 async def test_targets_are_dropped_when_another_cluster_has_the_endpoints(
     routing, tmp_path, to, ancestors
 ):
-    async with routing(view(9, 1, A), to=to, targets={A: "send"}, request_timeout_s=1):
+    async with routing(view(9, 1, A), to=to, targets={A: "send"}):
         await eventually(lambda: A in (tmp_path / FILE).read_text(), ignoring=(OSError,))
-    async with routing(to=to, has_handshake=False) as (nodes, proxy):
+    async with routing(to=to, takes_reports=False) as (nodes, proxy):
         await proxy.until(A)
         other = Answer(ClusterIdentity("other", "uid", 1, ancestors), has_leader=True)
         nodes.directory.cluster.settle({"node:1": other, "node:2": other}, 0)
@@ -292,7 +288,7 @@ async def test_targets_are_dropped_when_another_cluster_has_the_endpoints(
 
 @pytest.mark.parametrize("to", ["primary", "standbys"])
 async def test_a_router_has_no_targets_while_the_nodes_deny_it_access(routing, tmp_path, to):
-    script = {"to": to, "targets": {A: "send"}, "request_timeout_s": 1}
+    script = {"to": to, "targets": {A: "send"}}
     async with routing(view(9, 1, A), **script):
         await eventually(lambda: A in (tmp_path / FILE).read_text(), ignoring=(OSError,))
     refusals = dict.fromkeys(("read", "report"), PermissionDenied("no entry"))
@@ -324,7 +320,7 @@ async def test_a_wrong_token_or_role_does_not_cost_the_primary(routing, tmp_path
 async def test_wrong_endpoints_do_not_cost_the_remembered_primary(routing, tmp_path, answers):
     async with routing(view(9, 1, A)):
         await until_saved(tmp_path, 1)
-    async with routing(has_handshake=False) as (nodes, proxy):
+    async with routing(takes_reports=False) as (nodes, proxy):
         found = {f"node:{n}": Answer(ClusterIdentity(one)) for n, one in enumerate(answers, 1)}
         nodes.directory.cluster.settle(found, 0)
         await proxy.until(A)
@@ -369,7 +365,7 @@ async def test_an_unusable_address_does_not_reach_the_proxy(routing, caplog, add
 
 
 async def test_an_owner_without_an_address_is_reported_with_the_remedy(routing, caplog):
-    async with routing(View.of("main", 1, types_pb2.Slot(term=1, owner="a"))):
+    async with routing(View(cluster="main", term=1, owner="a", state="serving")):
         await eventually(lambda: "cannot use" in caplog.text)
         assert "states no address; set `address`" in caplog.text
 
@@ -385,7 +381,7 @@ async def test_a_new_cause_of_not_being_registered_is_logged_once(routing, caplo
 
     async with routing(view(1, 7)) as (nodes, _):
         nodes.report = report
-        nodes.publish(view(2, 7, moving_to="*"))
+        nodes.publish(view(2, 7, state="draining"))
         await eventually(lambda: not errors)
     causes = [text.rpartition(": ")[2] for text in caplog.messages if "not registered" in text]
     assert causes == ["no answer 1", "wrong role"]
