@@ -26,6 +26,7 @@ from coord.agent.process import procfs
 from coord.agent.process.cgroup import kill_leftovers, name_for
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.state_lock import lock_state_directory
+from coord.agent.role_port import answer_routers
 from coord.agent.router import ManagedRouter
 from coord.agent.sdk_program import SdkProgram
 from coord.agent.settings import CheckKind, Run
@@ -201,7 +202,7 @@ class AgentRuntime:
         )
         handoff = await processes.open()
         processes.warn_unless_memory_locked(settings.name)
-        serving = None
+        ports: list[asyncio.Task[None]] = []
         try:
             # The member also registers through the control socket and is given this registration,
             # which lasts until the guardian has reported the program's exit.
@@ -215,11 +216,13 @@ class AgentRuntime:
                 managed = self._members[settings.name] = ManagedMember(
                     settings, driver, processes, handoff, connection=self._connection, clock=clock
                 )
+                answering = answer_routers(settings.name, identity.address, managed.condition)
+                ports.append(asyncio.create_task(answering))
                 if settings.http:
                     from coord.agent.http.server import HttpServer
 
                     http = self._http[settings.name] = HttpServer(settings.http, managed)
-                    serving = asyncio.create_task(http.run())
+                    ports.append(asyncio.create_task(http.run()))
                 await managed.run(stop)
             self._witness.forget(registration)
             processes.set_exit_report(None)
@@ -227,8 +230,8 @@ class AgentRuntime:
             _exit_after_shortage(error)  # Before the guardian is told to stop the program.
             raise
         finally:
-            if serving is not None:
-                serving.cancel()
+            for port in ports:
+                port.cancel()
             processes.set_handoff(None)
             processes.close()
 
