@@ -16,6 +16,7 @@ from coord.router.logins import Admission, Logins
 from coord.router.nodes import Nodes
 from coord.router.proxy import Proxy
 from coord.router.reachability import ReachabilityCheck
+from coord.router.role_check import RoleCheck
 from coord.router.routes import Routes
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets, View
@@ -77,7 +78,8 @@ class Router:
         """The thread that keeps writes in order, even those that a reload abandoned."""
         self._logins = Logins(settings) if settings.sessions else None
         self._reachability = ReachabilityCheck()
-        self._routes = Routes(settings, self._admit, self._report_now.set)
+        self._roles = RoleCheck(settings.group)
+        self._routes = Routes(settings, self._admit, self._roles, self._report_now.set)
         self.sending = self._routes.sending
         self._logged: dict[str, str] = {}
         nodes.directory.on_change = self._save_now.set
@@ -123,7 +125,10 @@ class Router:
         """Ends only by raising what the proxy raises."""
         routes = self._routes
         async with routes.using(proxy):
-            await first_of(self._pass_targets_on(), routes.watch(), routes.reload_regularly(proxy))
+            work = [self._pass_targets_on(), routes.watch(), routes.reload_regularly(proxy)]
+            if not self.settings.spreads:
+                work.append(routes.watch_roles())
+            await first_of(*work)
 
     async def _pass_targets_on(self) -> NoReturn:
         while True:
@@ -140,8 +145,8 @@ class Router:
         if view.owner:
             actions = {SlotState.SERVING.value: SEND, SlotState.DRAINING.value: DRAIN}
             targets = {view.grant: actions.get(view.state, KEEP)}
-            # Without nodes, the last owner is the only member that can be serving, and a wait for
-            # news would have no end. It refuses callers by itself if it has stopped.
+            # Without nodes, a wait for news would have no end. `RoleCheck` finds out whether the
+            # last owner has stopped.
             if self._cut_off:
                 return {view.grant: SEND}
         return {} if self._remembered and not self._cut_off else targets
@@ -182,6 +187,9 @@ class Router:
         changed = (view.cluster, view.grant, view.state) != (old.cluster, old.grant, old.state)
         if changed:
             self._save_now.set()
+        # A first view proves nothing, because a node that is cut off sends one too.
+        if confirmed or (changed and old.cluster and not self._remembered):
+            self._roles.hear_nodes()
         if changed or self._remembered or (confirmed and self._cut_off):
             self._remembered = self._cut_off = False
             self._steer_now.set()
@@ -287,6 +295,7 @@ class Router:
             await asyncio.sleep(scaled(REPORT_RETRY_S if DRAIN in targets.values() else RETRY_S))
             return
         set_factor(max(1.0, response.timeout_factor))
+        self._roles.hear_nodes()
         if self._report_error or not self._registered:
             log.info("registered as %s", self._identity.id)
         self._registered, self._report_error = True, None

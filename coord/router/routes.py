@@ -12,6 +12,7 @@ from coord.errors import CoordError
 from coord.router.addresses import host_name_of, resolve_member
 from coord.router.logins import Admission
 from coord.router.proxy import Proxy, Server
+from coord.router.role_check import RoleCheck
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets
 from coord.system.events import wait_at_most
@@ -40,6 +41,8 @@ class _Route:
     in_use: bool = False
     """It has had callers, and has not been drained since."""
     refused: bool = False
+    former: bool = False
+    """It is a former primary, and gets no callers even while `sending`."""
     warning: StatusWarning | None = None
 
 
@@ -48,6 +51,7 @@ class Routes:
         self,
         settings: RouterSettings,
         admit: Callable[[str, str], Awaitable[Admission]],
+        roles: RoleCheck,
         on_change: Callable[[], None],
     ) -> None:
         """`admit` takes a member and its IP:port. `on_change` asks for a report to the nodes."""
@@ -58,6 +62,7 @@ class Routes:
         self.sending = asyncio.Event()
         """Set while the proxy passes new callers on."""
         self._admit = admit
+        self._roles = roles
         self._on_change = on_change
         self._proxy: Proxy | None = None
         self._routes: dict[Target, _Route] = {}
@@ -129,6 +134,30 @@ class Routes:
             for warning in set(warnings).difference(before):
                 log.warning("%s", warning)
 
+    async def watch_roles(self) -> NoReturn:
+        """Holds the callers of a former primary of which no node has told."""
+        while True:
+            await self._roles.until_due()
+            for target, route in list(self._routes.items()):
+                if route.server:
+                    await self._check_role(target, route, route.server.address)
+
+    async def _check_role(self, target: Target, route: _Route, address: str) -> None:
+        former = not self.settings.spreads and await self._roles.is_former(target, address)
+        if former == route.former:
+            return
+        async with self._order() as proxy:
+            if self._routes.get(target) is not route:
+                return
+            route.former = former
+            await self._apply(proxy)
+            if former:
+                await self._disconnect(proxy, route)
+        if former:
+            log.warning("holding requests: %s is no longer primary, says its agent", target.member)
+        else:
+            log.info("%s is primary again, or its agent does not answer", target.member)
+
     async def reload_regularly(self, proxy: Proxy) -> NoReturn:
         """Passes changed settings and files on. No order waits while the disk is stalled."""
         while True:
@@ -167,6 +196,8 @@ class Routes:
                 await asyncio.sleep(scaled(RETRY_S))
                 continue
             self._warn(route, admission.refusal or admission.warning)
+            if route.server is None:  # From then on, `watch_roles` does this.
+                await self._check_role(target, route, address)
             async with self._order() as proxy:
                 begins = not (route.sending or admission.refusal)
                 route.server = Server(
@@ -181,7 +212,7 @@ class Routes:
                 if route.refused and route.in_use:  # Somebody may have got in already.
                     await self._disconnect(proxy, route)
                     route.in_use = False
-            if begins:
+            if begins and not route.former:
                 term = "" if self.settings.spreads else f", term {target.number}"
                 log.info("sending to %s at %s%s", target.member, address, term)
             await asyncio.sleep(scaled(CHECK_S))
@@ -228,7 +259,7 @@ class Routes:
 
     async def _apply(self, proxy: Proxy) -> None:
         routes = self._routes.values()
-        servers = {route.server for route in routes if route.sending and route.server}
+        servers = {one.server for one in routes if one.sending and one.server and not one.former}
         rejects = not servers and any(route.refused for route in routes)
         if (servers, rejects) != self._applied:
             self._applied = servers, rejects

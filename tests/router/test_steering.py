@@ -10,10 +10,12 @@ from coord.api.v1 import discovery_pb2, types_pb2
 from coord.client.transport.binding import Answer
 from coord.client.transport.directory import NodeDirectory
 from coord.core.identity import ClusterIdentity
+from coord.core.planning.routers import LEASE_MS
 from coord.errors import PermissionDenied, Rejected, Unauthenticated, Unavailable
+from coord.router import role_check, routes
 from coord.router import router as routers
-from coord.router import routes
 from coord.router.addresses import resolve_member
+from coord.router.role_query import Role
 from coord.router.router import Router, first_of
 from coord.router.settings import RouterSettings
 from coord.router.view import FILE, View
@@ -114,8 +116,33 @@ class RecordingProxy:
         await eventually(lambda: tuple(self.orders[-len(orders) :]) == orders)
 
 
+class ScriptedAgent:
+    def __init__(self):
+        self.role = None
+        """None while it does not answer."""
+        self.questions = 0
+
+    async def ask(self, name, address, timeout_s):
+        self.questions += 1
+        return self.role if address == A else None
+
+    async def until_asked(self):
+        """Waits until the router has acted on the present role."""
+        enough = self.questions + 2
+        await eventually(lambda: self.questions >= enough)
+
+
 @pytest.fixture
-def routing(tmp_path, monkeypatch):
+def agent(monkeypatch):
+    """The agent of the member at A."""
+    agent = ScriptedAgent()
+    monkeypatch.setattr(role_check, "ask_role", agent.ask)
+    monkeypatch.setattr(role_check, "INTERVAL_S", 0.02)
+    return agent
+
+
+@pytest.fixture
+def routing(tmp_path, monkeypatch, agent):
     monkeypatch.setattr(routers, "RETRY_S", 0.02)
     monkeypatch.setattr(routes, "CHECK_S", 0.02)
     monkeypatch.setattr(routes, "STREAMS_END_S", 3600)
@@ -419,3 +446,103 @@ async def test_a_lower_log_index_is_followed_if_a_majority_confirms_it(routing):
         await proxy.until(A)
         nodes.publish(view(20, 1 << 60, B))  # All nodes were rolled back.
         await proxy.until(B)
+
+
+@pytest.fixture
+def unheard(monkeypatch):
+    """The scripted nodes ask for hourly reports, so the router soon misses them."""
+    monkeypatch.setattr(role_check, "HEARD_S", 0.05)
+
+
+async def test_only_a_standby_loses_its_callers_and_only_a_primary_gets_them_back(
+    routing, agent, unheard
+):
+    async with routing(view(1, 1)) as (_, proxy):
+        await proxy.until(A)
+        for agent.role in (None, Role.PRIMARY, Role.OTHER):
+            await agent.until_asked()
+        assert proxy.orders == [A]
+        for agent.role in (Role.STANDBY, None, Role.OTHER):
+            await agent.until_asked()
+            assert proxy.orders == [A, "hold", "disconnect"]
+        agent.role = Role.PRIMARY
+        await proxy.until("disconnect", A)
+
+
+async def test_callers_stay_held_during_a_long_promotion(routing, agent, unheard, monkeypatch):
+    now_s = [0.0]
+    monkeypatch.setattr(role_check, "monotonic_s", lambda: now_s[0])
+    async with routing(view(1, 1)) as (_, proxy):
+        await proxy.until(A)
+        for agent.role in (Role.STANDBY, Role.OTHER, Role.OTHER, Role.OTHER):
+            now_s[0] += role_check.SILENCE_S / 2
+            await agent.until_asked()
+        assert proxy.orders == [A, "hold", "disconnect"]
+
+
+async def test_an_agent_that_stays_silent_no_longer_holds_callers(
+    routing, agent, unheard, monkeypatch
+):
+    monkeypatch.setattr(role_check, "SILENCE_S", 0.1)
+    async with routing(view(1, 1)) as (_, proxy):
+        await proxy.until(A)
+        agent.role = Role.STANDBY
+        await proxy.until("disconnect")
+        agent.role = None
+        await proxy.until("disconnect", A)
+
+
+async def test_a_former_primary_gets_no_callers_when_the_nodes_return(
+    routing, agent, unheard, monkeypatch
+):
+    async with routing(view(1, 1)) as (nodes, proxy):
+        await proxy.until(A)
+        agent.role = Role.STANDBY
+        await proxy.until("disconnect")
+        monkeypatch.setattr(role_check, "HEARD_S", 3600)
+        nodes.on_new_leader()  # A report succeeds, but no watch has brought news yet.
+        await agent.until_asked()
+        assert proxy.orders == [A, "hold", "disconnect"]
+        nodes.publish(view(2, 2, A))
+        await proxy.until("disconnect", A)
+
+
+@pytest.mark.parametrize("is_remembered", [True, False])
+async def test_a_router_that_starts_beside_a_cut_off_node_asks_before_it_sends(
+    routing, agent, tmp_path, caplog, is_remembered
+):
+    if is_remembered:
+        async with routing(view(9, 1, A)):
+            await until_saved(tmp_path, 1)
+    agent.role = Role.STANDBY
+    async with routing(takes_reports=False) as (nodes, proxy):
+        nodes.on_view(view(10, 2, A))
+        await eventually(lambda: "no longer primary" in caplog.text)
+        await agent.until_asked()
+        assert A not in proxy.orders
+
+
+@pytest.mark.parametrize("takes_reports", [True, False])
+async def test_no_agent_is_asked_while_the_nodes_are_heard(
+    routing, agent, monkeypatch, takes_reports
+):
+    monkeypatch.setattr(role_check, "HEARD_S", 3600)
+    monkeypatch.setattr(role_check, "INTERVAL_S", 3600)
+    async with routing(view(1, 1), takes_reports=takes_reports) as (nodes, proxy):
+        await proxy.until(A)
+        nodes.publish(view(2, 2, B))
+        await proxy.until(B)
+        assert agent.questions == 0
+
+
+async def test_the_read_port_sends_to_standbys_without_the_nodes(routing, agent, tmp_path):
+    agent.role = Role.STANDBY
+    async with routing(to="standbys", targets={A: "send"}):
+        await eventually(lambda: A in (tmp_path / FILE).read_text(), ignoring=(OSError,))
+    async with routing(to="standbys", takes_reports=False) as (_, proxy):
+        await proxy.until(A)
+        assert agent.questions == 0
+
+
+def test_the_nodes_count_as_heard_from_one_report_to_the_next():
+    assert role_check.HEARD_S > LEASE_MS / 3000

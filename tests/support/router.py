@@ -196,13 +196,13 @@ def has_ended(pid):
 class RouterProcess:
     """`coordctl router` for a LocalCluster."""
 
-    def __init__(self, cluster, port, *options, group="payments", variables=None):
+    def __init__(self, cluster, port, *options, group="payments", variables=None, endpoints=()):
         self.port = port
         self.process = None
         self.prelude = ""
         """Python code that the process runs first."""
         self._log = cluster.folder / f"router-{port}.log"
-        self._endpoints, self._variables = cluster.endpoints, variables
+        self._endpoints, self._variables = endpoints or cluster.endpoints, variables
         state = cluster.folder / f"router-{port}"
         self._arguments = (group, "--listen", f"127.0.0.1:{port}", "--state", str(state), *options)
 
@@ -225,6 +225,9 @@ class RouterProcess:
     def reaches_nodes(self):
         log = self._log.read_text()
         return log.rfind("registered as") > log.rfind("not registered")
+
+    def log(self):
+        return self._log.read_text()
 
     async def until_logged(self, text):
         await eventually(lambda: text in self._log.read_text())

@@ -152,8 +152,8 @@ def router(
 
     Runs HAProxy until SIGINT or SIGTERM, and points it at the members that serve. Before a planned
     move, requests in flight finish. While no member serves, new ones wait. A request that may have
-    reached a member is never sent again. While no node answers, callers go where they last went.
-    Linux only.
+    reached a member is never sent again. While no node answers, callers go where they last went,
+    unless the primary's agent says that it has lost the role. Linux only.
 
     \b
     Examples:
