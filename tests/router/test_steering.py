@@ -522,14 +522,18 @@ async def test_a_router_that_starts_beside_a_cut_off_node_asks_before_it_sends(
         assert A not in proxy.orders
 
 
-@pytest.mark.parametrize("takes_reports", [True, False])
-async def test_no_agent_is_asked_while_the_nodes_are_heard(
-    routing, agent, monkeypatch, takes_reports
-):
-    monkeypatch.setattr(role_check, "HEARD_S", 3600)
+@pytest.mark.parametrize("refused", ["read", "report"])
+async def test_no_agent_is_asked_while_the_nodes_are_heard(routing, agent, monkeypatch, refused):
+    now_s, refusals = [0.0], dict.fromkeys(("read", "report"), Unavailable("no answer"))
+    monkeypatch.setattr(role_check, "monotonic_s", lambda: now_s[0])
     monkeypatch.setattr(role_check, "INTERVAL_S", 3600)
-    async with routing(view(1, 1), takes_reports=takes_reports) as (nodes, proxy):
+    async with routing(view(1, 1), refusals=refusals) as (nodes, proxy):
+        nodes.on_view(nodes.current)
+        await asyncio.sleep(0.05)  # The watch is faster than the first call.
+        nodes.refusals = {refused: refusals[refused]}
         await proxy.until(A)
+        now_s[0] += 3600
+        nodes.refusals = refusals
         nodes.publish(view(2, 2, B))
         await proxy.until(B)
         assert agent.questions == 0
