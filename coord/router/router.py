@@ -16,6 +16,7 @@ from coord.router.logins import Admission, Logins
 from coord.router.nodes import Nodes
 from coord.router.proxy import Proxy
 from coord.router.reachability import ReachabilityCheck
+from coord.router.role_check import RoleCheck
 from coord.router.routes import Routes
 from coord.router.settings import RouterSettings
 from coord.router.view import DRAIN, KEEP, SEND, Target, Targets, View
@@ -32,8 +33,6 @@ REPORT_RETRY_S: Final = 0.1
 """For a report that a planned move waits for."""
 REPORT_OFTEN_S: Final = 0.25
 """The interval of reports in a drain, and of those that ask for targets."""
-DRAIN_SHARE: Final = 0.9
-"""The part of an older node's drain timeout that requests get. The rest is for ending them."""
 
 
 async def first_of(*work: Coroutine[Any, Any, object]) -> None:
@@ -79,7 +78,8 @@ class Router:
         """The thread that keeps writes in order, even those that a reload abandoned."""
         self._logins = Logins(settings) if settings.sessions else None
         self._reachability = ReachabilityCheck()
-        self._routes = Routes(settings, self._admit, self._report_now.set)
+        self._roles = RoleCheck(settings.group)
+        self._routes = Routes(settings, self._admit, self._roles, self._report_now.set)
         self.sending = self._routes.sending
         self._logged: dict[str, str] = {}
         nodes.directory.on_change = self._save_now.set
@@ -125,7 +125,10 @@ class Router:
         """Ends only by raising what the proxy raises."""
         routes = self._routes
         async with routes.using(proxy):
-            await first_of(self._pass_targets_on(), routes.watch(), routes.reload_regularly(proxy))
+            work = [self._pass_targets_on(), routes.watch(), routes.reload_regularly(proxy)]
+            if not self.settings.spreads:
+                work.append(routes.watch_roles())
+            await first_of(*work)
 
     async def _pass_targets_on(self) -> NoReturn:
         while True:
@@ -142,8 +145,8 @@ class Router:
         if view.owner:
             actions = {SlotState.SERVING.value: SEND, SlotState.DRAINING.value: DRAIN}
             targets = {view.grant: actions.get(view.state, KEEP)}
-            # Without nodes, the last owner is the only member that can be serving, and a wait for
-            # news would have no end. It refuses callers by itself if it has stopped.
+            # Without nodes, a wait for news would have no end. `RoleCheck` finds out whether the
+            # last owner has stopped.
             if self._cut_off:
                 return {view.grant: SEND}
         return {} if self._remembered and not self._cut_off else targets
@@ -163,8 +166,6 @@ class Router:
         return await self._logins.admit(self._nodes, member, address)
 
     def _on_targets(self, response: discovery_pb2.ReportRouterResponse) -> None:
-        if not response.HasField("request_timeout"):
-            raise CoordError(f"routing to {self.settings.to} needs nodes of release 0.3.0 or later")
         view = View(cluster=str(self._nodes.directory.cluster.identity))
         listed = {
             Target(one.session, one.member, one.address): one.action for one in response.targets
@@ -186,6 +187,9 @@ class Router:
         changed = (view.cluster, view.grant, view.state) != (old.cluster, old.grant, old.state)
         if changed:
             self._save_now.set()
+        # A first view proves nothing, because a node that is cut off sends one too.
+        if confirmed or (changed and old.cluster and not self._remembered):
+            self._roles.hear_nodes()
         if changed or self._remembered or (confirmed and self._cut_off):
             self._remembered = self._cut_off = False
             self._steer_now.set()
@@ -291,17 +295,13 @@ class Router:
             await asyncio.sleep(scaled(REPORT_RETRY_S if DRAIN in targets.values() else RETRY_S))
             return
         set_factor(max(1.0, response.timeout_factor))
+        self._roles.hear_nodes()
         if self._report_error or not self._registered:
             log.info("registered as %s", self._identity.id)
         self._registered, self._report_error = True, None
         # A member that withdraws allows one wait for requests. Sessions need no second one.
-        routes.awaited = response.HasField("request_timeout") and (
-            settings.by_address or not settings.spreads
-        )
-        routes.request_timeout_s = (
-            response.request_timeout.ToMilliseconds()
-            or response.drain_timeout.ToMilliseconds() * DRAIN_SHARE
-        ) / 1000
+        routes.awaited = settings.by_address or not settings.spreads
+        routes.request_timeout_s = response.request_timeout.ToMilliseconds() / 1000
         pause_s = response.lease.ToMilliseconds() / 3000 or RETRY_S
         often = settings.spreads or DRAIN in targets.values()
         await asyncio.sleep(min(scaled(REPORT_OFTEN_S), pause_s) if often else pause_s)
