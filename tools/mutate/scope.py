@@ -47,7 +47,7 @@ SOURCES = (
     "coord/core/lock_names.py",
     *_modules("server/rpc", "auth interceptor"),
     "coord/web/auth.py",
-    *_modules("router", "logins* pgbouncer_secrets pgbouncer_users"),
+    *_modules("router", "logins* pgbouncer_secrets pgbouncer_users role_check"),
     # Fencing
     *_modules("fencing", "callers files rpc sqlite term_file terms web"),
     # State machine
@@ -145,6 +145,7 @@ TESTS = (
     "tests/router/test_logins*.py",
     "tests/router/test_pgbouncer_secrets.py",
     "tests/router/test_pgbouncer_users.py",
+    "tests/router/test_steering.py",
     "tests/agent/supervisor",
     "tests/agent/process/test_jobs.py",
     "tests/agent/databases",
