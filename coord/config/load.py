@@ -29,9 +29,8 @@ from coord.core.settings import validate_spec
 from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, GroupSpec, Setting, SettingKind
 from coord.errors import ConfigError, Finding
 from coord.net.addresses import PORTS, is_loopback, join_address, parse_listen, split_address
+from coord.system.files import BYTES_MAX, read_utf8
 
-BYTES_MAX: Final = 1 << 20
-"""A thousand groups with every key set take a fifth of this."""
 NODES_MAX: Final = 15
 """Every change waits for a majority: more nodes make it slower, not safer."""
 LEASE_DEFAULT_MIN_MS = 100
@@ -47,34 +46,30 @@ def load(path: str | Path) -> Config:
     return parse(read_text(Path(path)), Path(path))
 
 
-def read_text(path: Path) -> str:
-    """Raises ConfigError if the file is unreadable, too large or not UTF-8."""
+def read_text(path: Path, bytes_max: int = BYTES_MAX) -> str:
+    """Like `read_utf8`, but raises only ConfigError."""
     try:
-        with path.open("rb") as file:
-            data = file.read(BYTES_MAX + 1)
+        return read_utf8(path, bytes_max)
     except (OSError, ValueError) as error:
         why = getattr(error, "strerror", None) or str(error)
         raise ConfigError(f"cannot read the configuration {path}: {why}", file=path) from None
-    if len(data) > BYTES_MAX:
-        raise ConfigError(
-            f"{path} is larger than {BYTES_MAX >> 20} MiB: it is not a coord configuration",
-            file=path,
-        )
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """A TOML file's values. Raises ConfigError."""
+    return _parse_toml(read_text(path), path)
+
+
+def _parse_toml(text: str, path: Path) -> dict[str, Any]:
     try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        raise config_error(
-            path, [Finding(line, "", "is not UTF-8 text", "save it as UTF-8")]
-        ) from None
+        return tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise config_error(path, [_syntax_finding(error, text)]) from None
 
 
 def parse_tables(text: str, path: Path) -> tuple[Table, Findings]:
     """Returns the top-level table and its findings. Raises ConfigError if the text is not TOML."""
-    try:
-        values = tomllib.loads(text)
-    except (ValueError, RecursionError) as error:
-        raise config_error(path, [_syntax_finding(error, text)]) from None
+    values = _parse_toml(text, path)
     findings = Findings(locate(text.replace("\r\n", "\n")))
     return Table(values, (), "", findings), findings
 

@@ -4,14 +4,13 @@ A host gets the two as one file. The host's file names the shared one, so that t
 a coordctl that does not know of it, is an error and deploys no database without its settings.
 """
 
-import tomllib
 from pathlib import Path
 from typing import Any, Final
 
 import tomlkit
 
 from coord.agent.config.load import AgentConfig, load
-from coord.config.load import config_error, parse_tables, read_text
+from coord.config.load import config_error, parse_tables, read_text, read_toml
 from coord.deployment.layout import AGENT_FILE, HOSTS
 from coord.errors import ConfigError, Finding
 
@@ -24,13 +23,13 @@ class AgentFile:
     def __init__(self, service_folder: Path, host: str) -> None:
         self.own = service_folder / HOSTS / host / AGENT_FILE
         self.shared: Path | None = None
-        self.text, self.values = read_text(self.own), _read(self.own)
+        self.text, self.values = read_text(self.own), read_toml(self.own)
         """What the agent gets."""
         if "extends" in self.values:
             if self.values.pop("extends") != SHARED:
                 raise ConfigError(f"{self.own} can extend only its service's file: write {EXTENDS}")
             self.shared = service_folder / AGENT_FILE
-            self.values = _merge(_read(self.shared), self.values)
+            self.values = _merge(read_toml(self.shared), self.values)
             self.text = f"# `coordctl deploy` replaces this file.\n{tomlkit.dumps(self.values)}"
 
     def load(self) -> AgentConfig:
@@ -49,11 +48,6 @@ class AgentFile:
             raise ConfigError("\n".join(messages)) from None
 
 
-def _read(path: Path) -> dict[str, Any]:
-    parse_tables(text := read_text(path), path)  # Its errors name the line.
-    return tomllib.loads(text)
-
-
 def _merge(shared: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     """Merges two tables. The host's keys win, and its `options` come last."""
     merged = dict(own)
@@ -70,7 +64,7 @@ def _merge(shared: dict[str, Any], own: dict[str, Any]) -> dict[str, Any]:
 def _line(path: Path, key: str) -> int:
     """The line that sets the key, or 0."""
     parts = tuple(key.split("."))
-    value: Any = _read(path)
+    value: Any = read_toml(path)
     for part in parts:
         value = value.get(part) if isinstance(value, dict) else None
     return 0 if value == [] else parse_tables(read_text(path), path)[1].lines.get(parts, 0)

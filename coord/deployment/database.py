@@ -4,7 +4,6 @@ import codecs
 import io
 import os
 import re
-import tomllib
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from importlib.resources import files
@@ -175,7 +174,7 @@ class Database:
 
     def _command(self, action: str, *more: str) -> list[str]:
         agent = self._agent
-        table = tomllib.loads(agent.files[0].content.decode("utf-8-sig"))[self.kind]
+        table = agent.database_settings
         user = (f"--reuid={agent.user}", f"--regid={agent.user}", "--init-groups", "--reset-env")
         parts = ["postgres_restore.sh"] * (action in ("restore", "replace_database"))
         folder = files("coord.deployment")

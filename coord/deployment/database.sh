@@ -6,7 +6,7 @@
 # Any others are the function's.
 set -euo pipefail
 action=$1 kind=$2 data=$3 port=$4 programs=$5 role=$6 name=$8
-read -r password < <(tr '\r' '\n' <"$7" | grep '[^[:space:]]')
+read -r password < <(sed '1s/^\xef\xbb\xbf//' -- "$7" | tr '\r' '\n' | grep '[^[:space:]]')
 # Marks this script's sessions on the server: as their application's name, or as a lock that they hold.
 tag=coordctl-$$-$RANDOM
 repair='' # SQL that must follow if the present statement is stopped.

@@ -5,7 +5,6 @@ no existing server. Debian's files cannot be used, because they name its own ser
 """
 
 import re
-import tomllib
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -60,7 +59,7 @@ def missing_options(hosts: Iterable[Host]) -> Iterator[str]:
 
 def _unset(agent: Unit) -> list[str]:
     """Any value is the operator's choice, and so is a configuration file."""
-    table = tomllib.loads(agent.files[0].content.decode("utf-8-sig"))[agent.database]
+    table = agent.database_settings
     if "config_file" in table:
         return []
     given = {re.split(r"[\s']", canonical(option))[0] for option in table.get("options", ())}

@@ -13,6 +13,7 @@ from typing import Any
 import tomlkit
 
 from coord.config.load import read_text
+from coord.deployment import keys
 from coord.errors import ConfigError
 from coord.system.files import write_atomically
 
@@ -20,6 +21,12 @@ from coord.system.files import write_atomically
 def toml(value: str | Sequence[str]) -> str:
     """A string or a list of strings in TOML's syntax."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+def read_verbatim(path: Path) -> str:
+    """A file in any encoding, such as an SQL script, as text that `Edits` writes back as the same
+    bytes. Raises ConfigError."""
+    return keys.read(path).decode(errors="surrogateescape")
 
 
 class Edits:
@@ -48,10 +55,10 @@ class Edits:
         descriptor = os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600 if secret else 0o666)
         self._undo.callback(path.unlink)
         with os.fdopen(descriptor, "wb") as file:
-            file.write(text.encode())
+            file.write(text.encode(errors="surrogateescape"))
 
     def append(self, path: Path, text: str) -> None:
-        old = path.read_bytes().decode(errors="surrogateescape")
+        old = read_verbatim(path)
         self.replace(path, old + "\n" * (not old.endswith("\n")) + text)
 
     def replace(self, path: Path, text: str) -> None:

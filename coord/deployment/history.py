@@ -5,16 +5,18 @@ The hosts keep the last line, and the directory keeps all of them.
 """
 
 import os
-from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+from coord.config.load import read_text
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.git import git
 from coord.system import SystemClock, SystemRandomSource
 
 HISTORY_FILE: Final = "deployments.txt"
+HISTORY_BYTES_MAX: Final = 64 << 20
+"""Half a million deployments."""
 HEADING: Final = "# `coordctl deploy` adds a line for each deployment. Keep this file in git.\n"
 
 
@@ -27,11 +29,11 @@ def new_deployment(directory: Path) -> str:
 
 
 def is_known(directory: Path, deployment: str) -> bool:
-    """The commit counts too, because a pipeline that deploys from git commits nothing."""
-    words = deployment.split()
-    with suppress(OSError):
-        if len(words) < 2 or words[1].encode() in (directory / HISTORY_FILE).read_bytes():
-            return True
+    """The commit counts too, because a pipeline that deploys from git commits nothing.
+    Raises ConfigError."""
+    words, path = deployment.split(), directory / HISTORY_FILE
+    if len(words) < 2 or (path.exists() and words[1] in read_text(path, HISTORY_BYTES_MAX)):
+        return True
     ancestry = ("merge-base", "--is-ancestor", "--end-of-options", words[-1], "HEAD")
     return len(words) == 4 and git(directory, *ancestry) is not None
 

@@ -1,12 +1,11 @@
 """Takes a host out of a cluster's directory."""
 
-import tomllib
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
 from coord.config import load as load_config
-from coord.config.load import parse, read_text
+from coord.config.load import parse, read_text, read_toml
 from coord.deployment import identities
 from coord.deployment.agent_file import AgentFile
 from coord.deployment.edits import Edits
@@ -34,7 +33,7 @@ def last_host_removal(directory: Path, name: str) -> Path | None:
 
 def removed_host(kept: Path, name: str) -> Host | None:
     """As deploy.toml had it before that removal, without its units."""
-    listed = tomllib.loads(read_text(kept / DEPLOY_FILE)).get("host", ())
+    listed = read_toml(kept / DEPLOY_FILE).get("host", ())
     return next((Host(name, one["ssh"], ()) for one in listed if one["name"] == name), None)
 
 
@@ -52,7 +51,7 @@ def data_folders(directory: Path, kept: Path, name: str) -> list[str]:
         paths = ServicePaths(service)
         folders += map(Path, (paths.home, f"/var/lib/coord-agent/{service}"))
         for path in filter(Path.exists, (directory / paths.source / AGENT_FILE, own / AGENT_FILE)):
-            file = tomllib.loads(read_text(path))
+            file = read_toml(path)
             keys = (("agent", "state"), *((kind, "data") for kind in DATABASES))
             folders += (Path(file[table][key]) for table, key in keys if key in file.get(table, {}))
     return [str(one) for one in dict.fromkeys(folders) if not set(one.parents) & set(folders)]

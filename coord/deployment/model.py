@@ -1,9 +1,10 @@
 """What each host should have, according to a cluster's directory."""
 
+import tomllib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +98,17 @@ class Unit:
     def name(self) -> str:
         template = {"node": "coordd", "agent": "coord-agent", "router": "coord-router"}[self.kind]
         return f"{template}@{self.instance}.service"
+
+    @property
+    def main_text(self) -> str:
+        """A node's or an agent's configuration, which `directory.load` has checked. Empty for a
+        unit that the directory lacks."""
+        return self.files[0].content.decode("utf-8-sig") if self.files else ""
+
+    @property
+    def database_settings(self) -> dict[str, Any]:
+        """The database's table in an agent's configuration."""
+        return dict(tomllib.loads(self.main_text)[self.database])
 
 
 @dataclass(frozen=True, slots=True)

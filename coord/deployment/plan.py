@@ -185,7 +185,7 @@ def plan_host(
                 f"{'some processes of ' * (unit.kind == 'agent')}{unit.name} will run the old "
                 f"version until you restart it"
             )
-        if current and unit.kind == "node" and (new := parse_cluster(_wanted_text(unit))):
+        if current and unit.kind == "node" and (new := parse_cluster(unit.main_text)):
             old, kept = ({rule.name for rule in one.security.access} for one in (current, new))
             plan.revoked = old - kept
         plan.masks += host_checks.services_to_mask(unit, survey, plan.packages)
@@ -263,17 +263,14 @@ def _plan_unit(host: Host, unit: Unit, survey: Survey) -> Step:
             needs.append(Action.RESTART)
     step.action = max([pending, *needs])
     if unit.kind == "agent" and step.running:
-        kept = [] if step.action is Action.RESTART else _own_routers(_wanted_text(unit))
+        kept = [] if step.action is Action.RESTART else _own_routers(unit.main_text)
         step.restarts_routers = any(router not in kept for router in _own_routers(old))
     return step
 
 
 def _own_routers(agent_file: str) -> list[tuple[object, ...]]:
     """For each router in an agent's file, the settings that a reload changes only by a restart."""
-    try:
-        tables = tomllib.loads(agent_file).get("router", [])
-    except tomllib.TOMLDecodeError:
-        return []
+    tables = _parse_agent_file(agent_file).get("router", [])
     return [
         (
             *map(table.get, ("listen", "group", "protocol", "to")),
@@ -314,7 +311,7 @@ def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
         return Action.RELOAD
     if unit.kind == "agent":
         # The primary keeps its old command until another member has served with the new one.
-        sdk = unit.sdk or _get(_current_agent_file(unit, survey), "process", "run") == "sdk"
+        sdk = unit.sdk or _get(_parse_agent_file(old), "process", "run") == "sdk"
         if _changed_agent_keys(unit, survey, [("process", "command"), *SDK_KEYS * sdk]):
             return Action.RESTART
         return Action.RELOAD if unit.sdk else Action.RECONFIGURE
@@ -348,15 +345,9 @@ def parse_cluster(text: str) -> Config | None:
         return None
 
 
-def _wanted_text(unit: Unit) -> str:
-    return next(
-        (f.content.decode("utf-8-sig") for f in unit.files if f.path == main_file(unit)), ""
-    )
-
-
 def _changed_node_keys(unit: Unit, survey: Survey) -> set[str] | None:
     """None: the host has no valid file. A node that is added or removed changes no key."""
-    configs = map(parse_cluster, (survey.get("text", CLUSTER_FILE), _wanted_text(unit)))
+    configs = map(parse_cluster, (survey.get("text", CLUSTER_FILE), unit.main_text))
     old, new = (
         config and node_settings(config, unit.instance) | machine_settings(config, unit.instance)
         for config in configs
@@ -436,7 +427,7 @@ def _check_node(step: Step, survey: Survey) -> Iterator[str]:
             f"[storage] dir differs, so the node would start without its data; stop the node, move "
             f"the data, and change the key in {CLUSTER_FILE} too"
         )
-    config, own = parse_cluster(_wanted_text(step.unit)), survey.get("host", "addresses").split()
+    config, own = parse_cluster(step.unit.main_text), survey.get("host", "addresses").split()
     if config is None or step.running or not own:
         return
     try:
@@ -450,19 +441,16 @@ def _check_node(step: Step, survey: Survey) -> Iterator[str]:
         )
 
 
-def _current_agent_file(unit: Unit, survey: Survey) -> dict[str, Any]:
-    """The host's valid file, or else nothing."""
+def _parse_agent_file(text: str) -> dict[str, Any]:
+    """Empty if the text is invalid, as a host's may be."""
     try:
-        return tomllib.loads(survey.get("text", main_file(unit)))
+        return tomllib.loads(text)
     except tomllib.TOMLDecodeError:
         return {}
 
 
 def _changed_agent_keys(unit: Unit, survey: Survey, keys: list[tuple[str, str]]) -> list[str]:
-    try:
-        old, new = _current_agent_file(unit, survey), tomllib.loads(_wanted_text(unit))
-    except tomllib.TOMLDecodeError:
-        return []
+    old, new = map(_parse_agent_file, (survey.get("text", main_file(unit)), unit.main_text))
     return [f"[{key[0]}] {key[1]}" for key in keys if old and _get(old, *key) != _get(new, *key)]
 
 

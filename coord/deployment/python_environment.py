@@ -11,6 +11,7 @@ from hashlib import sha256
 from importlib.resources import files as package_files
 from typing import Final
 
+from coord.config.load import read_text
 from coord.deployment.layout import DEPLOY_FILE, OWN_DRIVERS_KEY, REQUIREMENTS_FILE, ServicePaths
 from coord.deployment.model import File, PythonEnvironment
 
@@ -33,15 +34,16 @@ _OTHER_DRIVERS: Final = {
 def describe(
     paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool, hides_drivers: bool
 ) -> PythonEnvironment | None:
-    """`files` are the service's own, by their path on the host. None without requirements."""
-    contents = {path.removeprefix(f"{paths.etc}/"): file.content for path, file in files.items()}
-    if REQUIREMENTS_FILE not in contents:
+    """`files` are the service's own, by their path on the host. None without requirements.
+    Raises ConfigError."""
+    by_name = {path.removeprefix(f"{paths.etc}/"): file for path, file in files.items()}
+    if REQUIREMENTS_FILE not in by_name:
         return None
-    lists = dict(_requirement_files(REQUIREMENTS_FILE, contents, paths.etc, set()))
+    lists = dict(_requirement_files(REQUIREMENTS_FILE, by_name, paths.etc, set()))
     named = {one for name, text in lists.items() for one in _named_paths(name, text)}
     sources = {
-        name: content
-        for name, content in sorted(contents.items())
+        name: file.content
+        for name, file in sorted(by_name.items())
         if name in lists or any(one in (name, ".") or name.startswith(f"{one}/") for one in named)
     }
     sums = "".join(f"{name} {sha256(content).hexdigest()}\n" for name, content in sources.items())
@@ -117,21 +119,19 @@ def installer(
 
 
 def _requirement_files(
-    name: str, contents: Mapping[str, bytes], etc: str, seen: set[str]
+    name: str, files: Mapping[str, File], etc: str, seen: set[str]
 ) -> Iterator[tuple[str, str]]:
     """This file and those that it includes, with their texts. Comments are left out, and paths in
     the service's folder `etc` are made relative."""
-    if name in seen or name not in contents:
+    if name in seen or name not in files or not (source := files[name].source):
         return
     seen.add(name)
-    # PowerShell redirects the output of `pip freeze` as UTF-16, which pip understands.
-    is_wide = contents[name].startswith((b"\xff\xfe", b"\xfe\xff"))
-    text = contents[name].decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
-    text = re.sub(r"(?m)(^|\s)#.*", "", text).replace(f"{etc}/", "./" + "../" * name.count("/"))
+    text = re.sub(r"(?m)(^|\s)#.*", "", read_text(source))
+    text = text.replace(f"{etc}/", "./" + "../" * name.count("/"))
     yield name, text
     for included in _INCLUDE.findall(text):
         path = posixpath.normpath(posixpath.join(posixpath.dirname(name), included))
-        yield from _requirement_files(path, contents, etc, seen)
+        yield from _requirement_files(path, files, etc, seen)
 
 
 def _named_paths(name: str, text: str) -> Iterator[str]:

@@ -9,6 +9,7 @@ from tempfile import mkdtemp
 
 from coord.config import certs
 from coord.config import load as load_config
+from coord.config.load import read_text
 from coord.deployment import history, inventory
 from coord.deployment.directory import load
 from coord.deployment.edits import all_or_nothing, refuse_existing
@@ -32,7 +33,7 @@ def describe_origin(deployment: Deployment, host: Host) -> str:
         and file.source.is_relative_to(directory)
         and not file.source.is_relative_to(deploy_files())
     }
-    text = (directory / DEPLOY_FILE).read_text("utf-8-sig")
+    text = read_text(directory / DEPLOY_FILE)
     return json.dumps({"host": host.name, "inventory": text, "sources": sources})
 
 

@@ -2,7 +2,6 @@
 
 import os
 import re
-import tomllib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,10 +10,10 @@ import tomlkit
 from tomlkit.items import AoT
 
 from coord.config import load as load_config
-from coord.config.load import read_text
+from coord.config.load import read_text, read_toml
 from coord.deployment import identities
 from coord.deployment.directory import load
-from coord.deployment.edits import Edits, all_or_nothing
+from coord.deployment.edits import Edits, all_or_nothing, read_verbatim
 from coord.deployment.layout import (
     AGENT_FILE,
     CERTS,
@@ -55,7 +54,7 @@ def kept_secrets(directory: Path, name: str, kind: str, new: dict[str, str]) -> 
     if not same_kind or not (folder / LAST_PRIMARY_FILE).exists():
         return {}
     old = {
-        file: read_text(folder / file)
+        file: read_verbatim(folder / file)
         for file in (*new, LAST_PRIMARY_FILE)
         if (folder / file).exists()
     }
@@ -66,7 +65,7 @@ def kept_secrets(directory: Path, name: str, kind: str, new: dict[str, str]) -> 
 
 def _former_section(kept: Path, name: str) -> dict[str, Any]:
     """A removed service's keys in deploy.toml."""
-    services = tomllib.loads(read_text(kept / DEPLOY_FILE)).get("service", ())
+    services = read_toml(kept / DEPLOY_FILE).get("service", ())
     return next((one for one in services if one["name"] == name), {})
 
 
@@ -88,7 +87,7 @@ def restore_settings(edits: Edits, directory: Path, name: str, kind: str) -> Non
     of_hosts = ["routers", *["synchronous"] * (len(old.get("hosts", ())) != len(new["hosts"]))]
     for path in (directory / ServicePaths(name).source).rglob(AGENT_FILE):
         if (source := kept / path.relative_to(directory)).exists():
-            table = tomllib.loads(read_text(source)).get(kind, {})
+            table = read_toml(source).get(kind, {})
             with edits.document(path) as file:
                 options = file[kind]["options"]
                 options.extend([one for one in table.pop("options", ()) if one not in options])
@@ -119,7 +118,7 @@ def new_removal(edits: Edits, directory: Path, name: str) -> Path:
     edits.create(kept / ".gitignore", "*\n")
     edits.create(kept / UNDEPLOYED, "")
     for file in (DEPLOY_FILE, CLUSTER_FILE):
-        edits.create(kept / file, (directory / file).read_text("utf-8"))
+        edits.create(kept / file, read_text(directory / file))
     return kept
 
 

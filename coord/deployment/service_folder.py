@@ -17,7 +17,7 @@ from coord.agent.config.failsafe import ports_of
 from coord.agent.config.load import AgentConfig
 from coord.agent.config.member import MemberConfig
 from coord.agent.databases.mysql.config.settings import Mariadb, Mysql
-from coord.agent.databases.passwords import parse_passwords
+from coord.agent.databases.passwords import read_password_file
 from coord.agent.databases.postgres.config.settings import Postgres
 from coord.agent.settings import CheckKind, Run
 from coord.agent.virtual_ip.plan import moves_address
@@ -34,6 +34,7 @@ from coord.deployment.layout import (
     CLUSTER_FILE,
     DROP_INS,
     HOSTS,
+    REQUIREMENTS_FILE,
     ROUTER_KEYS,
     UNPINNED,
     ServicePaths,
@@ -122,16 +123,15 @@ class ServiceFolder:
         drop_ins = [*self._drop_ins("agent", name, shipped)]
         uses = [] if database else self._used_databases(source.text, drop_ins, files)
         self._check_references(source.text, [*files, *map(self._paths.database_file, uses)])
-        if database and (password := files.get(f"{self._paths.etc}/password")):
-            try:
-                parse_passwords(password.content)
-            except ValueError as error:
-                raise ConfigError(f"{password.source} {error}") from None
+        if database and (password := files.get(f"{self._paths.etc}/password")) and password.source:
+            read_password_file(password.source)
         program, sdk = member.program.command[0], member.program.run == Run.SDK
         comes_with_coord = sdk and (program == "python3" or program.startswith("/opt/coord/"))
         is_compiled = program in files and keys.is_compiled(files[program].content)
         environment = None
         if self._service.requirements and not database:
+            if (path := self._folder / REQUIREMENTS_FILE).is_dir():
+                raise ConfigError(f"{path} is a directory: replace it with the list of packages")
             credentials = self._paths.credentials.values()
             own = {path: file for path, file in files.items() if path not in credentials}
             environment = python_environment.describe(
@@ -182,7 +182,7 @@ class ServiceFolder:
 
     def _used_databases(self, text: str, drop_ins: list[File], files: dict[str, File]) -> list[str]:
         """Those whose file of variables is named, unless the service has that file itself."""
-        texts = (text, *(file.content.decode("utf-8-sig") for file in drop_ins))
+        texts = (text, *(read_text(file.source) for file in drop_ins if file.source))
         named = dict.fromkeys(path for one in texts for path in self._references(one))
         return [
             Path(path).stem

@@ -1,6 +1,5 @@
 """Measures the hosts of a new cluster, and proposes a [timing] section if they are slow."""
 
-import tomllib
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
@@ -9,7 +8,7 @@ from pathlib import Path
 
 from coord.config.durations import format_duration
 from coord.config.lease_advice import DELAYS_PER_LEASE, advised_lease_ms
-from coord.config.load import parse, read_text
+from coord.config.load import parse, read_text, read_toml
 from coord.config.schema import Config, Latencies, Timing
 from coord.config.timing import APPEND_PERIOD_MS, analyze_timing
 from coord.deployment.ssh import Connection
@@ -83,7 +82,7 @@ def propose(path: Path, measured: Latencies, units: int = 1) -> Proposal | None:
         f"round trip {measured.round_trip_ms} ms)",
         {key: format_duration(ms) for key, ms in values_ms.items()},
     )
-    if "timing" in tomllib.loads(text):
+    if "timing" in read_toml(path):
         return replace(proposal, obstacle="the file has its own")
     try:
         parse(text + proposal.section, path)

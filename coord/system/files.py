@@ -1,11 +1,38 @@
-"""Durable changes to single files."""
+"""Reads a user's text files, and changes single files durably."""
 
 import errno
 import os
 import stat
 from contextlib import suppress
+from typing import Final
 
+from coord.errors import ConfigError, Finding
 from coord.system.randomness import SystemRandomSource
+
+BYTES_MAX: Final = 1 << 20
+"""A cluster.toml with a thousand groups and every key set takes a fifth of this."""
+
+
+def read_utf8(path: str | os.PathLike[str], bytes_max: int = BYTES_MAX) -> str:
+    """The text of a user's file in one of coord's own formats, without a byte order mark. Raises
+    OSError if it cannot be read, and ConfigError if it is too large or not UTF-8 text."""
+    with open(path, "rb") as file:
+        content = file.read(bytes_max + 1)
+    if len(content) > bytes_max:
+        raise ConfigError(
+            f"{path} is larger than {bytes_max >> 20} MiB; check that it is the right file",
+            file=path,
+        )
+    try:
+        text = content.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        finding = Finding(line, "", "is not UTF-8 text", "save it as UTF-8")
+        message = f"{path}: line {line}: {finding.message}; {finding.suggestion}"
+        raise ConfigError(message, findings=[finding], file=path) from None
+    if "\0" in text:
+        raise ConfigError(f"{path} has zero bytes, as UTF-16 does; save it as UTF-8", file=path)
+    return text
 
 
 def is_special(path: str | os.PathLike[str]) -> bool:

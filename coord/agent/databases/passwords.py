@@ -1,17 +1,19 @@
 """Which of an account's passwords each server accepts. During a rotation there are two."""
 
 import os
+import re
+from pathlib import Path
+
+from coord.errors import ConfigError
+from coord.system.files import read_utf8
 
 
-def parse_passwords(content: bytes) -> tuple[str, str]:
-    """A file's password, and a second one or "". Raises ValueError."""
-    lines = [one.decode("utf-8", "surrogateescape").strip() for one in content.strip().splitlines()]
-    if len(lines) not in (1, 2) or not all(line and line.isprintable() for line in lines):
-        raise ValueError(
-            "must hold one line, the password, or two during a rotation, in UTF-8 without a byte "
-            "order mark"
-        )
-    return lines[0], "".join(lines[1:2])
+def read_password_file(path: Path) -> tuple[str, str]:
+    """Its password, and a second one or "". Raises OSError and ConfigError."""
+    lines = [line.strip() for line in re.split(r"\r\n?|\n", read_utf8(path).strip())]
+    if len(lines) > 2 or not all(line and line.isprintable() for line in lines):
+        raise ConfigError(f"{path} must hold one line, the password, or two during a rotation")
+    return lines[0], "".join(lines[1:])
 
 
 def as_utf8(password: str) -> str:

@@ -7,9 +7,10 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Any, Final
 
-from coord.agent.databases.passwords import parse_passwords
+from coord.agent.databases.passwords import read_password_file
 from coord.agent.redaction import name_of
 from coord.config.tables import Table
+from coord.errors import ConfigError
 from coord.net.addresses import split_host_port
 
 KEEP_REPLACED: Final = 3
@@ -181,9 +182,9 @@ def read_passwords(table: Table, key: str, directory: Path) -> tuple[str, str]:
         table.error(key, "is missing: a file with one password, the same on all members")
         return "", ""
     try:
-        return parse_passwords((directory / name).read_bytes())
+        return read_password_file(directory / name)
     except OSError as error:
         table.host_error(key, f"{directory / name} cannot be read: {error.strerror}")
-    except ValueError as error:
-        table.error(key, f"{directory / name} {error}")
+    except ConfigError as error:
+        table.error(key, error.message)
     return "", ""

@@ -27,6 +27,7 @@ from coord.client.transport.channel import error_of, metadata_for
 from coord.core.identity import ClusterIdentity
 from coord.errors import (
     ACCESS_ERRORS,
+    ConfigError,
     Conflict,
     CoordError,
     OutcomeUnknown,
@@ -36,6 +37,7 @@ from coord.errors import (
     cause_text,
     settles_request,
 )
+from coord.system.files import read_utf8
 from coord.system.terminal import terminal_width
 from coord.wire.conditions import staleness_of
 from coord.wire.warnings import add_missing_details
@@ -167,9 +169,9 @@ class ClusterClient:
     def renew_token(self) -> bool:
         """For a command that outlasts its token. Return whether the file has another one."""
         before = self.guard.credentials
-        with suppress(OSError, ValueError, CoordError):
+        with suppress(OSError, CoordError):
             if self._token_file and self._token_file.is_file():
-                self.guard.credentials = _credentials(self._token_file.read_text().strip())
+                self.guard.credentials = _credentials(read_token_file(self._token_file))
         return self.guard.credentials != before
 
     def run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
@@ -381,6 +383,17 @@ class ClusterClient:
             raise self.guard.note_failure(endpoint, error) from None
         add_missing_details(response)
         return response
+
+
+def read_token_file(file: Path | None) -> str:
+    """Empty without a file, or for an empty one. Raises ConfigError."""
+    try:
+        token = read_utf8(file).strip() if file else ""
+    except OSError as error:
+        raise ConfigError(f"cannot read the token in {file}: {error.strerror}") from None
+    if not (token.isascii() and token.isprintable()):
+        raise ConfigError(f"{file} must hold one line of ASCII, as printed by `coordctl token`")
+    return token
 
 
 def _credentials(token: str) -> tuple[tuple[str, str], ...]:

@@ -15,7 +15,7 @@ import click
 
 from coord.cli.options import CliSettings
 from coord.cli.rpc.channels import CliChannels
-from coord.cli.rpc.client import ClusterClient
+from coord.cli.rpc.client import ClusterClient, read_token_file
 from coord.client.environment import find_credentials
 from coord.client.transport.binding import expected_cluster
 from coord.client.transport.channel import TLS_SCHEMES, Tls, endpoints_or_default
@@ -78,18 +78,11 @@ def resolve_credentials(settings: CliSettings, config: Config | None) -> tuple[T
     )
     if found.lacks_ca:
         _warn("the client certificate is not used, because TLS is off without a CA: add --ca")
-    return found.tls, found.token if isinstance(found.token, str) else _read_token(found.token)
+    return found.tls, found.token if isinstance(found.token, str) else read_token_file(found.token)
 
 
 def _warn(message: str) -> None:
     click.echo(f"warning: {message}", err=True)
-
-
-def _read_token(file: Path | None) -> str:
-    try:
-        return file.read_text().strip() if file else ""
-    except (OSError, UnicodeDecodeError) as error:
-        raise ConfigError(f"cannot read the token in {file}: {error}") from None
 
 
 def resolve_endpoints(settings: CliSettings) -> tuple[tuple[str, ...], Config | None]:

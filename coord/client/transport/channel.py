@@ -17,6 +17,7 @@ from coord.client.transport.causes import connection_cause, proxy_note, proxy_op
 from coord.client.transport.tls_files import TlsFiles
 from coord.errors import (
     BY_REASON,
+    ConfigError,
     CoordError,
     InvalidArgument,
     OutcomeUnknown,
@@ -27,6 +28,7 @@ from coord.errors import (
 )
 from coord.net.addresses import split_host_port
 from coord.net.grpc_events import prompt_events
+from coord.system.files import read_utf8
 
 ENDPOINTS_VARIABLE = "COORD_ENDPOINTS"
 PLAIN_SCHEMES = ("http", "grpc", "tcp", "coord")
@@ -114,7 +116,10 @@ def read_token(token: Token | None) -> str:
     """May block. Raises OSError, InvalidArgument, or whatever the function raises."""
     if token is None or isinstance(token, str):
         return token or ""
-    value = token() if callable(token) else Path(token).read_text(errors="replace")
+    try:
+        value = token() if callable(token) else read_utf8(token)
+    except ConfigError as error:
+        raise InvalidArgument(error.message) from None
     if not isinstance(value, str) or not re.fullmatch(r"[!-~]+", value.strip()):
         raise InvalidArgument(
             f"{token} did not provide a token: expected one word of ASCII, as printed by "

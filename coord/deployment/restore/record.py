@@ -11,7 +11,7 @@ from coord.config.load import read_text
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE, HOSTS
 from coord.errors import ConfigError
-from coord.system.files import write_atomically
+from coord.system.files import read_utf8, write_atomically
 
 FOLDER: Final = "restores"
 FILE: Final = f"{FOLDER}/last.json"
@@ -91,7 +91,7 @@ def forget_ancestors(directory: Path, cluster_id: str) -> None:
 def last_restore(directory: Path) -> Record:
     # Raises ConfigError.
     try:
-        return Record(**json.loads((directory / FILE).read_bytes()))
+        return Record(**json.loads(read_utf8(directory / FILE)))
     except FileNotFoundError:
         return Record()
     except (OSError, ValueError, TypeError) as error:

@@ -5,7 +5,6 @@ server reconnects by itself, under the name and perhaps the address of its succe
 confirm commits that no member has.
 """
 
-import tomllib
 from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -135,7 +134,7 @@ class PasswordChange:
         """Why these steps cannot change the password."""
         for host, unit in self._agents.items():
             sources = {file.path: file.source for file in unit.files}
-            if sources.get(_settings(unit).get("password_file", "")) != self.file.path:
+            if sources.get(unit.database_settings.get("password_file", "")) != self.file.path:
                 return f"{host.name} does not get its password_file from {self.file.source}"
         if len(self._lines()) != 1 and not self.is_unfinished:
             return f"{self.file.source} has two lines, from a change that was begun by hand"
@@ -145,7 +144,7 @@ class PasswordChange:
         """Why a change would not lock a lost machine out, or would lock out a member too."""
         if other_members:
             return f"its member {other_members[0]} would not get a new password"
-        if any("replication_role" in _settings(unit) for unit in self._agents.values()):
+        if any("replication_role" in unit.database_settings for unit in self._agents.values()):
             return "it has a replication_role"
         return self.why_unmanaged()
 
@@ -222,8 +221,3 @@ class PasswordChange:
             self._site.console.say(f"{host.name}: changing the password of {name}")
             host.replace_credentials(step, replace(file, content=text.encode()))
             self._gate.wait(hold_s=REPLAY_S)
-
-
-def _settings(unit: Unit) -> dict[str, str]:
-    """The database's table in the agent's file."""
-    return dict(tomllib.loads(unit.files[0].content.decode("utf-8-sig"))[unit.database])

@@ -13,7 +13,7 @@ from coord.config.load import read_text
 from coord.deployment import inventory, versions
 from coord.deployment.database import Database
 from coord.deployment.database_tls import DatabaseTls, has_own_rules
-from coord.deployment.edits import Edits, all_or_nothing
+from coord.deployment.edits import Edits, all_or_nothing, read_verbatim
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.password_file import PasswordFile, ignore_secrets
@@ -161,7 +161,7 @@ def _set_application_password(site: Site, file: PasswordFile) -> None:
     new = old if file.is_deploying else file.choose()
     stored = re.compile(rf"""("{database.name}"[^"\n]*?["'])(SCRAM-SHA-256\$[^"']+)""")
     paths = map(file.path.with_name, ("users.txt", "first.sql"))
-    texts = {path: read_text(path) for path in paths if path.exists()}
+    texts = {path: read_verbatim(path) for path in paths if path.exists()}
     # A pooling router needs the very secret that the server has, with the same salt.
     found = stored.search("\n".join(texts.values()))
     secret = found[2] if found and new == old else scram_secret(new)

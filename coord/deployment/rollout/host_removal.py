@@ -6,14 +6,13 @@ the directory and deploy it. Each step looks at what is left to do, so a second 
 first.
 """
 
-import tomllib
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from typing import Any
 
 from coord.api.v1 import admin_pb2
 from coord.config import load
-from coord.config.load import read_text
+from coord.config.load import read_toml
 from coord.deployment import host_removal
 from coord.deployment.agent_file import AgentFile
 from coord.deployment.edits import all_or_nothing
@@ -62,7 +61,7 @@ class HostRemoval:
         """None if the directory does not say how to reach it."""
         self._members = {(one.service, name) for one in self._rules if one.service not in folders}
         for service, folder in folders.items():
-            member = tomllib.loads(read_text(folder / AGENT_FILE)).get("member", {})
+            member = read_toml(folder / AGENT_FILE).get("member", {})
             self._members.add((service, member.get("id", name)))
         self._members |= {(u.group, u.member) for u in (listed.units if listed else ()) if u.member}
         self._members -= {(u.group, u.member) for host in self._others for u in host.units}

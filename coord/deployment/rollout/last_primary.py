@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from coord.api.v1 import member_pb2
+from coord.config.load import read_text
 from coord.deployment.layout import LAST_PRIMARY_FILE, ServicePaths
 from coord.deployment.model import Deployment, Host
 from coord.deployment.rollout.gate import HealthGate
@@ -43,7 +44,7 @@ def needs_group(directory: Path, service: str, gate: HealthGate) -> bool:
     if not gate.look():
         raise Unavailable(gate.why_unknown)
     path, terms = _path(directory, service), [slot.term for slot in gate.group(service).slots]
-    if not any(terms) or path.read_text().split()[1:] == [str(terms[0])]:
+    if not any(terms) or read_text(path).split()[1:] == [str(terms[0])]:
         return False
     if _read_record(gate, service).data:
         _write(path, "")
@@ -54,7 +55,7 @@ def needs_group(directory: Path, service: str, gate: HealthGate) -> bool:
 def first_members(directory: Path) -> dict[str, str]:
     """By service, the member that starts first if the group has no lineage. It may be empty."""
     paths = directory.glob(str(_path(Path(), "*")))
-    return {path.parent.name: path.read_text().strip().partition(" ")[0] for path in paths}
+    return {path.parent.name: read_text(path).strip().partition(" ")[0] for path in paths}
 
 
 def check_data(
