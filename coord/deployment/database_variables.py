@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from coord.config.load import read_text
 from coord.deployment.connection_strings import find_target
-from coord.deployment.driver_settings import driver_settings, postgres_url
+from coord.deployment.driver_settings import postgres_url
 from coord.deployment.layout import ServicePaths
 from coord.deployment.model import Deployment, File, Host, Unit
 from coord.deployment.service_texts import APP_PASSWORD
@@ -50,10 +50,8 @@ def _add_database(deployment: Deployment, host: Host, unit: Unit, name: str) -> 
         own = split_address(agents[host].address)[0]
         ordered = sorted(target.addresses, key=lambda address: address[0] != own)
         target = replace(target, addresses=ordered, virtual=None)
-    if kind == "postgres" and unit.hides_drivers:
+    if kind == "postgres":
         url = postgres_url(target)
-    elif kind == "postgres":  # A program that was written for this form may take it apart.
-        url = driver_settings(kind, target)["psycopg"].text
     elif target.has_standbys:
         raise ConfigError(
             f"{paths.name} needs {path}, but no address of {name} follows its primary: give {name} "

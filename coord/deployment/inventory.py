@@ -1,19 +1,20 @@
 """Reads deploy.toml, which says how to reach the hosts and which services they run."""
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from coord.config import Config
-from coord.config.load import config_error, parse_tables, read_text
+from coord.config.load import config_error, parse_tables, read_text, read_toml
 from coord.config.tables import Table
+from coord.deployment.edits import all_or_nothing
 from coord.deployment.layout import (
     CLUSTER_FILE,
     DEPLOY_FILE,
     HOST_NAME,
     HOST_NAME_RULE,
-    OWN_DRIVERS_KEY,
     ROUTER_KEYS,
     SERVICE_NAME,
     SERVICE_NAME_RULE,
@@ -22,6 +23,8 @@ from coord.deployment.layout import (
 from coord.errors import ConfigError
 from coord.net.addresses import parse_ip
 
+FORMER_KEY: Final = "own_drivers"
+"""A service in a deploy.toml of 0.7.0 may have it. It has no effect."""
 SSH_USER: Final = r"\w[\w.@-]*"
 _NAME: Final = r"\w[\w.-]*"
 _IPV6: Final = r"[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*"
@@ -44,9 +47,6 @@ class Service:
     version: str = ""
     requirements: bool = False
     """Whether a requirements.txt among its files is installed."""
-    hides_drivers: bool = False
-    """Whether the program brings its own database drivers. That environment then cannot import the
-    agents', and PostgreSQL's URL suits more than their psycopg."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +101,22 @@ def read(path: Path, config: Config) -> Inventory:
     return Inventory(hosts, tuple(services.values()))
 
 
+def former_key_notes(directory: Path) -> Iterator[str]:
+    for service in read_toml(directory / DEPLOY_FILE).get("service", ()):
+        if FORMER_KEY in service:
+            yield (
+                f"{service['name']} loses the key {FORMER_KEY} in {DEPLOY_FILE}: every service now "
+                f"works as with true. Commit that change"
+            )
+
+
+def remove_former_key(directory: Path) -> None:
+    """Raises ConfigError."""
+    with all_or_nothing() as edits, edits.document(directory / DEPLOY_FILE) as file:
+        for service in file.get("service", ()):
+            service.pop(FORMER_KEY, None)
+
+
 def _read_host(table: Table, hosts: dict[str, str]) -> None:
     name, ssh = table.text("name"), table.text("ssh")
     if not HOST_NAME.fullmatch(name):
@@ -127,8 +143,8 @@ def _read_service(table: Table, known_hosts: dict[str, str]) -> Service:
         packages=table.texts("packages"),
         version=table.text("version"),
         requirements=table.flag("requirements", False),
-        hides_drivers=table.flag(OWN_DRIVERS_KEY, False),
     )
+    table.flag(FORMER_KEY, False)
     if not re.fullmatch(rf"|{UNPINNED}|[0-9]+(\.[0-9]+)?", service.version):
         table.error("version", f'must be a major version such as "17" or "11.8", or "{UNPINNED}"')
     if not SERVICE_NAME.fullmatch(service.name):

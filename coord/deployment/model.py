@@ -29,16 +29,12 @@ class PythonEnvironment:
     """A service's requirements.txt, installed."""
 
     folder: str
-    """On the host. Its name changes with `sources` and `hides_drivers`."""
+    """On the host. Its name changes with `sources`."""
     sources: tuple[tuple[str, bytes], ...] = field(repr=False)
     """The files that pip needs, by their path in the service's folder."""
     program: str
     """It must be on the service's PATH after the installation. Empty if it has a full path."""
     needs_sdk: bool
-    hides_drivers: bool
-    """Whether it cannot import the agents' database drivers from coord's installation."""
-    listed: frozenset[str]
-    """The normalized names of the packages that the requirements name."""
 
     @property
     def marker(self) -> str:
@@ -85,8 +81,6 @@ class Unit:
     environment: PythonEnvironment | None = None
     uses: tuple[str, ...] = ()
     """The databases whose address and password the program gets."""
-    hides_drivers: bool = False
-    """See `inventory.Service`."""
     notes: tuple[str, ...] = ()
     """Risks that the directory shows, each with its remedy. They are the same text on all hosts."""
     options: tuple[str, ...] = field(default=(), repr=False)

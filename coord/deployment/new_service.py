@@ -35,7 +35,6 @@ from coord.deployment.removal import (
     last_removal,
     restore_files,
     restore_settings,
-    saw_agent_drivers,
 )
 from coord.deployment.service_texts import NewService
 from coord.errors import ConfigError
@@ -68,12 +67,7 @@ def add_service(
         for step in DatabaseTls(directory, listed).remaining_steps():
             step(edits)
         edits.append(directory / CLUSTER_FILE, texts.cluster_sections(service, hosts))
-        section = texts.deploy_section(
-            service,
-            hosts,
-            requirements=_is_python(directory, service),
-            hides_drivers=not (lacks_files and saw_agent_drivers(directory, service.name)),
-        )
+        section = texts.deploy_section(service, hosts, requirements=_is_python(directory, service))
         sections = [*(host.section for host in new_hosts), section]
         edits.append(directory / DEPLOY_FILE, "".join(sections))
         reused = (one for one in identities.reused(directory) if one.service == service.name)

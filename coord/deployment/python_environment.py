@@ -12,7 +12,7 @@ from importlib.resources import files as package_files
 from typing import Final
 
 from coord.config.load import read_text
-from coord.deployment.layout import DEPLOY_FILE, OWN_DRIVERS_KEY, REQUIREMENTS_FILE, ServicePaths
+from coord.deployment.layout import REQUIREMENTS_FILE, ServicePaths
 from coord.deployment.model import File, PythonEnvironment
 
 SCRIPT: Final = "python_environment.sh"
@@ -24,15 +24,10 @@ _PACKAGE_NAME: Final = re.compile(
     r"(?m)^\s*(?:\S*/(?=\S+\.whl)(\w+)|(\w+)(?=-\S+\.whl)|(\w[\w.-]*))"
 )
 """At the start of a requirement, or of a wheel's file name."""
-_OTHER_DRIVERS: Final = {
-    "psycopg": ("psycopg2", "psycopg2-binary", "psycopg2cffi", "asyncpg", "pg8000", "pygresql"),
-    "pymysql": ("mysqlclient", "mysql-connector-python", "mariadb", "asyncmy"),
-}
-"""By the agents' driver for the same database."""
 
 
 def describe(
-    paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool, hides_drivers: bool
+    paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool
 ) -> PythonEnvironment | None:
     """`files` are the service's own, by their path on the host. None without requirements.
     Raises ConfigError."""
@@ -47,7 +42,7 @@ def describe(
         if name in lists or any(one in (name, ".") or name.startswith(f"{one}/") for one in named)
     }
     sums = "".join(f"{name} {sha256(content).hexdigest()}\n" for name, content in sources.items())
-    sums += OWN_DRIVERS_KEY * hides_drivers
+    sums += "own_drivers"  # Reuses the environments of 0.7.0 that hide the drivers, and no others.
     folder = f"{paths.environments}/{sha256(sums.encode()).hexdigest()[:16]}"
     # pip runs before the files are in their place, so it gets copies.
     for name in lists:
@@ -55,27 +50,12 @@ def describe(
             f"{paths.etc}/".encode(), f"{folder}/source/".encode()
         )
     names = ("".join(found) for text in lists.values() for found in _PACKAGE_NAME.findall(text))
-    listed = frozenset(re.sub(r"[-_.]+", "-", name).lower() for name in names)
     return PythonEnvironment(
         folder,
         tuple(sources.items()),
         program="" if "/" in program else program,
-        needs_sdk=sdk or "coord" in listed,
-        hides_drivers=hides_drivers,
-        listed=listed,
+        needs_sdk=sdk or "coord" in map(str.lower, names),
     )
-
-
-def driver_notes(environment: PythonEnvironment, service: str) -> Iterator[str]:
-    """A library that supports several drivers may prefer the agents' one, as Django does."""
-    for driver, others in _OTHER_DRIVERS.items():
-        own = [name for name in others if name in environment.listed]
-        if own and not environment.hides_drivers and driver not in environment.listed:
-            yield (
-                f"{service} lists {own[0]}, but its libraries may take {driver} instead, from a "
-                f"host's database agent; set {OWN_DRIVERS_KEY} = true for it in {DEPLOY_FILE}, "
-                f"and list every driver that it imports"
-            )
 
 
 def path_variable(environment: PythonEnvironment) -> str:
@@ -113,7 +93,7 @@ def installer(
     command = ["bash", SCRIPT, environment.folder, user, environment.program]
     command.append("sdk" * environment.needs_sdk)
     files = {f"source/{name}": content for name, content in environment.sources}
-    for name in (SCRIPT, *[HIDING_MODULE] * environment.hides_drivers):
+    for name in (SCRIPT, HIDING_MODULE):
         files[name] = (package_files("coord.deployment") / name).read_bytes()
     return command, {**files, **wheels}
 

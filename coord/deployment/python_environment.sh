@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs a service's requirements.txt into a Python environment of its own. It runs as root, in a
-# folder with the service's files in source/ and, for a host without internet access, wheels/. If that
-# folder has hidden_drivers.py, the environment cannot import the agents' database drivers.
+# folder with the service's files in source/ and, for a host without internet access, wheels/. That
+# folder's hidden_drivers.py keeps the environment from importing the agents' database drivers.
 #
 # The arguments are the environment's folder, the service's user, a program that must be on the
 # service's PATH afterwards, and `sdk` if that uses the SDK. The last two may be empty. A failure
@@ -13,7 +13,7 @@ python=/opt/coord/bin/python
 
 # Runs as the service's user, because a package's build executes that package's code.
 install_requirements() {
-  local own=$environment/bin/python hiding=$environment/hidden_drivers.py
+  local own=$environment/bin/python
   local packages version shared options=()
   cd "$environment/source"
   "$python" -I -m venv --without-pip "$environment"
@@ -25,7 +25,7 @@ install_requirements() {
   {
     printf 'Metadata-Version: 2.1\nName: coord\nVersion: %s\n' "$version"
     # So that a requirement such as coord[postgres] installs a driver of the service's own.
-    [[ ! -e $hiding ]] || "$python" -Ic 'import importlib.metadata as m
+    "$python" -Ic 'import importlib.metadata as m
 for extra in ("postgres", "mariadb"):
     print("Provides-Extra:", extra)
     for line in m.requires("coord"):
@@ -43,15 +43,10 @@ for extra in ("postgres", "mariadb"):
   shared=$("$python" -Ic 'import coord, pathlib, sysconfig
 print(pathlib.Path(coord.__file__).parents[1], sysconfig.get_path("purelib"), sep="\n")')
   uniq <<<"$shared" >"$packages/coord.pth"
-  if [[ -e $hiding ]]; then
-    mv "$hiding" "$packages/_coord_hidden_drivers.py"
-    "$python" -Ic 'import sys
+  mv "$environment/hidden_drivers.py" "$packages/_coord_hidden_drivers.py"
+  "$python" -Ic 'import sys
 print(f"import _coord_hidden_drivers; _coord_hidden_drivers.hide_in(*{sys.argv[1].splitlines()})")' \
-      "$shared" >>"$packages/coord.pth"
-  elif [[ -d $packages/psycopg && ! -d $packages/psycopg_binary ]]; then
-    # psycopg would load the agent's, which is made for another version.
-    echo 'import sys; sys.modules["psycopg_binary"] = None' >>"$packages/coord.pth"
-  fi
+    "$shared" >>"$packages/coord.pth"
   if [[ -n $needs_sdk ]] && ! "$own" -Ic 'import coord.sync'; then
     echo "coord's SDK does not work with these requirements: allow newer versions of them" >&2
     return 1
@@ -66,8 +61,7 @@ rm -rf "$environment"
 trap '[[ -e $environment/python-version ]] || rm -rf "$environment"' EXIT
 mkdir -p "$environment/tmp"
 chmod 750 "$environment"
-cp -R source "$environment/"
-[[ ! -e hidden_drivers.py ]] || cp hidden_drivers.py "$environment/"
+cp -R source hidden_drivers.py "$environment/"
 [[ ! -d wheels ]] || cp -R wheels "$environment/"
 chown -R "$user:" "$environment"
 export environment python program needs_sdk

@@ -22,7 +22,6 @@ from coord.deployment.layout import (
     DROP_INS,
     HOSTS,
     LAST_PRIMARY_FILE,
-    OWN_DRIVERS_KEY,
     ROUTER_KEYS,
     ServicePaths,
 )
@@ -67,13 +66,6 @@ def _former_section(kept: Path, name: str) -> dict[str, Any]:
     """A removed service's keys in deploy.toml."""
     services = read_toml(kept / DEPLOY_FILE).get("service", ())
     return next((one for one in services if one["name"] == name), {})
-
-
-def saw_agent_drivers(directory: Path, name: str) -> bool:
-    """Whether a removed service had the agents' drivers and their URL, which its files may need."""
-    kept = last_removal(directory, name)
-    former = _former_section(kept, name) if kept else {}
-    return bool(former) and not former.get(OWN_DRIVERS_KEY)
 
 
 def restore_settings(edits: Edits, directory: Path, name: str, kind: str) -> None:

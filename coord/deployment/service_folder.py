@@ -134,9 +134,7 @@ class ServiceFolder:
                 raise ConfigError(f"{path} is a directory: replace it with the list of packages")
             credentials = self._paths.credentials.values()
             own = {path: file for path, file in files.items() if path not in credentials}
-            environment = python_environment.describe(
-                self._paths, own, program, sdk=sdk, hides_drivers=self._service.hides_drivers
-            )
+            environment = python_environment.describe(self._paths, own, program, sdk=sdk)
         if environment:
             drop_ins.append(python_environment.drop_in(environment, Unit("agent", name, ()).name))
         is_installed = comes_with_coord or (environment and environment.program)
@@ -176,8 +174,6 @@ class ServiceFolder:
             runs_python=bool(environment) or _runs_python(member.program.command, files),
             environment=environment,
             uses=tuple(uses),
-            hides_drivers=self._service.hides_drivers,
-            notes=tuple(python_environment.driver_notes(environment, name)) if environment else (),
         )
 
     def _used_databases(self, text: str, drop_ins: list[File], files: dict[str, File]) -> list[str]:

@@ -12,7 +12,6 @@ from coord.deployment.agent_file import EXTENDS
 from coord.deployment.database_defaults import OPTIONS
 from coord.deployment.edits import toml
 from coord.deployment.layout import (
-    OWN_DRIVERS_KEY,
     READ_ROUTER_FILE,
     ROUTER_FILE,
     ROUTER_KEYS,
@@ -92,15 +91,11 @@ def cluster_sections(service: NewService, hosts: list[str]) -> str:
     return _text(lines)
 
 
-def deploy_section(
-    service: NewService, hosts: list[str], *, requirements: bool, hides_drivers: bool
-) -> str:
+def deploy_section(service: NewService, hosts: list[str], *, requirements: bool) -> str:
     lines = ["", "[[service]]", f"name = {toml(service.name)}", f"hosts = {toml(hosts)}"]
     lines += [f"{key} = true" for key, file in ROUTER_KEYS.items() if file in service.routers]
     if requirements:
         lines.append("requirements = true  # Install its requirements.txt, if it has one.")
-    if hides_drivers and not service.database:
-        lines.append(f"{OWN_DRIVERS_KEY} = true  # It brings its own, and gets a URL for those.")
     if package := _PACKAGES.get(service.database):
         lines.append(f"packages = {toml([package])}")
     if service.database:

@@ -272,6 +272,31 @@ def test_an_outdated_copy_of_the_directory_changes_nothing(site, tmp_path):
     assert "write /etc/coord/cluster.toml" in coordctl(older, "deploy --force --dry-run")
 
 
+@pytest.mark.parametrize("value", ["true", "false"])
+def test_the_former_key_is_removed_after_the_commit_is_recorded(site, tmp_path, value):
+    file, line = site.directory / "deploy.toml", 'name = "job"\n# Ours.\n'
+    edit(file, 'name = "job"\n', line)
+    expected = file.read_text()
+    edit(file, line, f"{line}own_drivers = {value}  # It brings its own.\n")
+    written = file.read_text()
+    edit(site.directory / "cluster.toml", "[storage]", "# Changed.\n[storage]")
+    commit = "git init -q; git add -A; git -c user.name=a -c user.email=a@example.com commit -qm a"
+    subprocess.run(["sh", "-ec", commit], cwd=site.directory, check=True)
+    checkout = shutil.copytree(site.directory, tmp_path / "checkout")
+    assert "job loses the key own_drivers" in site.run("deploy --dry-run")
+    (known := site.hosts.folder / ADDRESSES[2]).rename(tmp_path / "known")
+    site.run("deploy", code=1)
+    (tmp_path / "known").rename(known)
+    assert file.read_text() == written
+
+    site.run("deploy")
+    shutil.rmtree(site.directory / ".git")
+    assert file.read_text() == expected
+    assert site.hosts.take_calls("restart") == []
+    edit(checkout / "cluster.toml", "# Changed.", "# Again.")
+    assert "write /etc/coord/cluster.toml" in coordctl(checkout, "deploy --dry-run")
+
+
 def test_nodes_behind_a_jump_host_are_reached_through_ssh(site):
     (site.hosts.folder / "settings").write_text("proxyjump bastion\n")
     elsewhere = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")

@@ -9,7 +9,7 @@ from base64 import urlsafe_b64encode
 from contextlib import closing
 from dataclasses import replace
 from hashlib import sha256
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import urlsplit
 
 import pytest
 from cryptography.hazmat.primitives import serialization
@@ -23,7 +23,6 @@ from coord.deployment.driver_settings import Target, postgres_url
 from coord.deployment.new_service import add_service
 from coord.deployment.package import Package
 from coord.deployment.plan import Action, plan_host
-from coord.deployment.removal import remove_service
 from coord.deployment.rollout.steps import Rollout
 from coord.deployment.service_texts import NewService
 from coord.deployment.ssh import Connection, HostError
@@ -39,7 +38,6 @@ PACKAGE = Package("1", "digest", "", {})
 FACTS = {"system": "debian 13", "systemd": "yes", "time": "0", "free": "9000"}
 FACTS |= {"python": "3.13", "machine": "x86_64"}
 ETC, LAUNCHER = "/etc/coord-web", "/opt/coord/services/web/python"
-HIDES = "own_drivers = true"
 USES_ORDERS = "[Service]\nEnvironmentFile=/etc/coord-web/databases/orders.env\n"
 
 
@@ -205,44 +203,21 @@ def test_pip_runs_as_the_service_and_a_failure_leaves_the_installed_version(mach
 
 @pytest.mark.extended
 @pytest.mark.needs("namespaces")
-def test_only_the_agents_copy_of_a_driver_is_hidden_and_only_with_the_key(machine, tmp_path):
+def test_only_the_agents_copy_of_a_driver_is_hidden(machine, tmp_path):
     _, step = machine.install("coord[mariadb]\n")
     (tmp_path / "psycopg.py").write_text("VERSION = 7")
     assert machine.drivers(step, str(tmp_path)) == ["7", "9"]
-    edit(machine.shop.directory / "deploy.toml", HIDES, "")
-    _, step = machine.install("coord[mariadb]\n")
-    assert machine.drivers(step) == ["agent", "agent"]
 
 
-@pytest.mark.parametrize(
-    ("listed", "other"),
-    [
-        ("Django\nPsycopg2_Binary==2.9 ; os_name == 'posix'", "psycopg2-binary"),
-        ("./vendor/mysqlclient-2.2-cp313-cp313-linux_x86_64.whl", "mysqlclient"),
-        ("asyncpg\npsycopg[binary]>=3\n# mysqlclient\ntypes-psycopg2", None),
-    ],
-)
-def test_a_service_that_sees_the_agents_driver_beside_its_own_is_told_the_key(shop, listed, other):
-    shop.write("requirements.txt", "-r base.txt\n")
-    shop.write("base.txt", listed)
-    assert shop.web().notes == ()
-    edit(shop.directory / "deploy.toml", HIDES, "")
-    told = [f"lists {other}," in note and HIDES in note for note in shop.web().notes]
-    assert told == [True] * bool(other)
-
-
-def test_a_new_program_in_any_language_has_the_key(shop):
-    add_service(shop.directory, NewService(name="job", command=("sleep", "9")), [])
-    assert all(one.hides_drivers for one in load(shop.directory).units("job", "agent").values())
-
-
-def test_a_service_that_returns_with_its_files_keeps_the_agents_drivers(shop):
+@pytest.mark.parametrize("line", ["own_drivers = true", "own_drivers = false", ""])
+def test_the_former_key_has_no_effect_and_only_an_environment_without_drivers_is_reused(shop, line):
     shop.write("requirements.txt", "greet\n")
-    shop.write("web.py", "")
-    edit(shop.directory / "deploy.toml", HIDES, "")
-    remove_service(shop.directory, "web")
-    add_service(shop.directory, NewService(name="web", command=("python3", f"{ETC}/web.py")), [])
-    assert not shop.web().environment.hides_drivers
+    shop.write("agent.d/orders.conf", USES_ORDERS)
+    assert "own_drivers" not in (shop.directory / "deploy.toml").read_text()
+    without = shop.web()
+    edit(shop.directory / "deploy.toml", 'name = "web"', f'name = "web"\n{line}')
+    assert shop.web() == without
+    assert without.environment.folder.endswith("/52c01056c44d850f")  # 0.7.0's, for true.
 
 
 @pytest.mark.extended
@@ -368,16 +343,6 @@ def test_a_program_gets_its_own_router_first_and_follows_the_password(shop):
     assert login["host"] == variables["ORDERS_HOST"] == "127.0.0.2,127.0.0.1"
     assert login["sslrootcert"] == variables["ORDERS_CA"] == "/etc/coord-web/ca.crt"
     assert (login["sslmode"], login["port"]) == ("verify-full", "6432,6432")
-
-
-def test_a_service_without_the_key_keeps_the_url_of_earlier_releases(shop):
-    shop.write("agent.d/orders.conf", USES_ORDERS)
-    edit(shop.directory / "deploy.toml", HIDES, "")
-    variables = shop.variables()
-    start, query = variables["DATABASE_URL"].split("?")
-    login = f"orders:{variables['ORDERS_PASSWORD']}"
-    assert start == f"postgresql://{login}@127.0.0.1:6432,127.0.0.2:6432/orders"
-    assert not {"host", "port"} & parse_qs(query).keys()
 
 
 @pytest.mark.parametrize("second", [("fd00::2", 5432), ("b", 5433)])

@@ -6,7 +6,7 @@ from typing import Any
 from coord.api.v1 import admin_pb2
 from coord.config import load
 from coord.config.diff import Action
-from coord.deployment import history, identities, package, versions
+from coord.deployment import history, identities, inventory, package, versions
 from coord.deployment.changes import HostChanges
 from coord.deployment.database_defaults import missing_options
 from coord.deployment.edits import Edits, all_or_nothing
@@ -63,6 +63,7 @@ def deploy_hosts(
             f"{file} has a key or a password, and git does not ignore it; add it to .gitignore"
             for file in exposed_secrets(site.directory)
         ]
+        notes += inventory.former_key_notes(site.directory)
         notes += missing_options(surveys)
         notes += unit_notes(surveys)
         notes += blocked_ports({host: site.connect(host) for host in surveys}, config)
@@ -232,6 +233,9 @@ def record_deployment(site: Site, surveys: dict[Host, Survey], changes: list[Hos
     """Before the first change, because a deployment that has stopped must not be undone either."""
     deployment, unknown = site.load(), site.unknown_deployments(surveys)
     new = [history.new_deployment(site.directory)] * any(h.plan.changes_files for h in changes)
+    # Only now, because the line of a directory with uncommitted changes names no commit.
+    with suppress(ConfigError):  # A read-only directory works with the key too.
+        inventory.remove_former_key(site.directory)
     if unknown and not new and len(surveys) < len(deployment.hosts):
         return  # It may differ on the other hosts.
     try:
