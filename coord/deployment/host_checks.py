@@ -21,8 +21,8 @@ TESTED_DEBIANS = ("13", "12")
 
 def check_system(survey: Survey, now_s: int) -> Iterator[str]:
     system, *rest = survey.get("host", "system").split() or ["an unknown system"]
-    release = int(rest[0]) if system == "debian" and rest and rest[0].isdigit() else 12
-    if "debian" not in (system, *rest) or release < 12:
+    major = int(rest[0]) if system == "debian" and rest and rest[0].isdigit() else 12
+    if "debian" not in (system, *rest) or major < 12:
         yield f"it runs {' '.join([system, *rest[:1]])}; install Debian 12 or newer"
     if not survey.get("host", "systemd"):
         yield "systemd is not running there; use a machine that boots with systemd"
@@ -45,7 +45,7 @@ def untested_system(survey: Survey) -> Iterator[str]:
 def _check_python(survey: Survey) -> Iterator[str]:
     """Yields a problem if Python is too old, or missing and unknown."""
     if python := survey.get("host", "python"):
-        if _release(python) < _release(PYTHON_MIN):
+        if release(python) < release(PYTHON_MIN):
             yield (
                 f"its python3 is Python {python}, and coord needs {PYTHON_MIN} or newer; use a "
                 f"distribution that has it, such as Debian {TESTED_DEBIANS[0]}"
@@ -56,8 +56,8 @@ def _check_python(survey: Survey) -> Iterator[str]:
 
 def check_installation(survey: Survey, package: Package) -> Iterator[str]:
     yield from _check_python(survey)
-    installed = _installed_version(survey)
-    if _release(installed) > _release(package.version):
+    installed = installed_version(survey)
+    if release(installed) > release(package.version):
         yield (
             f"it has coord {installed}, and an older release may not open its data; use a coordctl "
             f"of that version instead of {package.version}"
@@ -70,22 +70,11 @@ def check_installation(survey: Survey, package: Package) -> Iterator[str]:
         yield f"/opt has {survey.get('host', 'free')} MiB free; make {FREE_MIB} MiB available"
 
 
-def restarts_after_upgrade(unit: Unit, survey: Survey) -> Iterator[str]:
-    """Advises restarting a PostgreSQL started before 0.4, without a copy of its files."""
-    installed = _installed_version(survey)
-    is_postgres = (unit.kind, unit.database) == ("agent", "postgres")
-    if is_postgres and installed and _release(installed) < [0, 4]:
-        yield (
-            f"an update of PostgreSQL's package can break a server that coord {installed} has "
-            f"started; after this upgrade, run once: coordctl restart {unit.group}"
-        )
-
-
-def _installed_version(survey: Survey) -> str:
+def installed_version(survey: Survey) -> str:
     return survey.get("host", "version").removeprefix("coord-").removesuffix(".dist-info")
 
 
-def _release(version: str) -> list[int]:
+def release(version: str) -> list[int]:
     return [int(number) for number in re.findall(r"\d+", version)[:3]]
 
 

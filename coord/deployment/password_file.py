@@ -82,7 +82,7 @@ def password_files(deployment: Deployment) -> list[PasswordFile]:
 
 
 def ignore_secrets(edits: Edits, directory: Path, service: str) -> None:
-    """The lists of an earlier release lack some patterns."""
+    """Completes the .gitignore files of an earlier release's directory."""
     for folder, wanted in ((".", IGNORED), (ServicePaths(service).source, IGNORED_SECRETS)):
         if (path := directory / folder / ".gitignore").exists():
             present = read_text(path).splitlines()

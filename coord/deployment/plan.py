@@ -178,7 +178,6 @@ def plan_host(
         step = _plan_unit(host, unit, survey)
         if upgrade and step.running:
             step.action = max(step.action, upgrade_action(unit))
-            plan.notes += host_checks.restarts_after_upgrade(unit, survey)
         outdated = upgrade or survey.get("outdated", unit.name)
         if outdated and step.running and step.action < Action.RESTART:
             plan.notes.append(

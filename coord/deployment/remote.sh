@@ -108,6 +108,14 @@ survey() {
   for name in "${!files[@]}"; do fact file "${files[name]}" "${sums[name]::64} ${modes[name]}"; done
 }
 
+# Prints "yes" if this process was started before coord was last installed. The times are rounded.
+predates_installation() {
+  local ticks boot_s
+  ticks=$(sed 's/.*) //' "/proc/$1/stat" | cut -d ' ' -f 20)
+  boot_s=$(sed -n 's/^btime //p' /proc/stat)
+  ((boot_s + ticks / $(getconf CLK_TCK) + 2 > $(stat -c %Y /opt/coord/bin/coordd))) || echo yes
+}
+
 # The major versions of a database server that are installed, and then those that apt offers.
 versions() {
   case $1 in
@@ -184,7 +192,7 @@ install_packages() {
   echo 'disable *' >"$preset"
   # Without internet access, the lists that the host already has may be enough.
   apt-get -q update || true
-  export NEEDRESTART_SUSPEND=1 # It would restart the units of a release that has not excluded them.
+  export NEEDRESTART_SUSPEND=1 # It would restart services that are at work.
   DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=300 install --yes --no-remove \
     --no-upgrade --no-install-recommends -- "$@"
   # systemd looks for this library only once, and ignores SocketBindDeny without it.
@@ -225,8 +233,8 @@ remove_empty_parents() {
   done
 }
 
-# Releases up to 0.5.0 left emptied folders in a service's folder. Unlike one that was made by hand,
-# each has a counterpart among the previous files.
+# For hosts' files from releases up to 0.5.0, which left emptied folders in a service's folder.
+# Unlike one that was made by hand, each has a counterpart among the previous files.
 remove_leftover_folders() {
   [[ -d $state/previous$1 ]] || return 0
   find "$state/previous$1" -mindepth 1 -depth -type d -printf "$1/%P\0" | xargs -0r rmdir 2>/dev/null || true

@@ -130,11 +130,15 @@ def _members(connection: Connection, unit: Unit) -> list[MemberName]:
 
 
 def member_statuses(connection: Connection, unit: Unit) -> list[dict[str, Any]]:
+    return list(agent_status(connection, unit).get("members", []))
+
+
+def agent_status(connection: Connection, unit: Unit) -> dict[str, Any]:
     """The exit status tells the member's role, and the log may follow the JSON."""
     command = (AGENT, "--config", main_file(unit), "status", "--output", "json")
     _, output = connection.try_call("run", *command)
     try:
         status, _ = json.JSONDecoder().raw_decode(output)
     except ValueError:
-        return []
-    return list(status.get("members", []))
+        return {}
+    return dict(status)

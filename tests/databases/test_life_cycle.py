@@ -22,7 +22,14 @@ from coord.deployment.rollout import databases, steps
 from coord.deployment.ssh import Connection, HostError
 from tests.support import pki
 from tests.support.databases.restore import LEAKED
-from tests.support.directories import BIN, coordctl, edit, released_directory, tolerate_delays
+from tests.support.directories import (
+    BIN,
+    ReleasedPrograms,
+    coordctl,
+    edit,
+    released_directory,
+    tolerate_delays,
+)
 from tests.support.ssh_hosts import Hosts, separate
 from tools import polling
 from tools.harness.databases import SQL_ERRORS, wait_for
@@ -190,6 +197,33 @@ def test_a_database_outlives_the_loss_of_a_majority(site):
         site.sql("SELECT 1", **site.as_agent(known_to_lost_hosts))
     site.run("service password orders agents")
     site.sql("SELECT 1", **site.as_agent(site.secret("password")))
+
+
+@pytest.mark.parametrize("version", ["0.2.0", "0.4.0", "0.6.0"])
+def test_an_older_release_is_replaced_after_a_full_stop_with_a_host_left_down(site, version):
+    old, hosts = ReleasedPrograms(version, site.cluster.dir / "old"), site.hosts
+    old.coordctl(site.cluster.dir, f"init shop {ADDRESSES}")
+    options = f"--database {site.cluster.database} --host n1 --host n2 --port 9"
+    old.coordctl(site.directory, f"service add orders {options}")
+    tolerate_delays(site.directory)
+    separate(site.directory, site.first_port)
+    site.separate_servers()
+    hosts.offer(old.folder)
+    old.coordctl(site.directory, "deploy")
+    primary, tls = site.run("role orders").strip(), version != "0.2.0"
+    site.sql("CREATE TABLE t AS SELECT 1 AS n", tls=tls)
+    [standby] = site.servers.keys() - {primary}
+    for host in (standby, primary):
+        hosts.systemctl(host, "stop", "coord-agent@orders.service")
+    for host in hosts.holders:
+        hosts.systemctl(host, "stop", f"coordd@{host}.service")
+
+    hosts.offer(BIN)
+    site.run(f"deploy --host {primary} --host n3")
+    site.sql("INSERT INTO t VALUES (2)", tls=tls)
+    site.run("deploy")
+    site.eventually("switchover orders")
+    assert site.sql("SELECT n FROM t ORDER BY n", tls=tls) == [1, 2]
 
 
 def test_a_released_directory_catches_up(site):

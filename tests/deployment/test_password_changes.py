@@ -129,7 +129,7 @@ class Programs:
         self.status = gate.Status(quorum=True)
         self.members, self.restarted, self.broken = {}, [], broken
         for name in ("api", "web"):
-            group = self.status.groups.add(name=name, slots=[{"owner": "a"}])
+            group = self.status.groups.add(name=name, slots=[{"owner": "a", "state": "serving"}])
             for host, slots in (("a", [0]), ("b", [])):
                 self.members[name, host] = group.members.add(id=host, state="live", slots=slots)
         self.hosts = [self.host(name, idle_standbys, resumed) for name in "ab"]

@@ -248,12 +248,6 @@ def test_a_host_that_cannot_run_programs_in_opt_is_refused(shop, facts):
     assert "option noexec" in plan(shop, facts).problems[0]
 
 
-@pytest.mark.parametrize(("version", "notes"), [("0.3.0", 1), ("0.4.0", 0), ("0.10.0", 0)])
-def test_an_upgrade_names_the_restart_that_an_old_postgres_needs(shop, facts, version, notes):
-    facts["host"] |= {"package": "old postgres", "version": f"coord-{version}.dist-info"}
-    assert sum("coordctl restart db" in note for note in plan(shop, facts).notes) == notes
-
-
 def test_a_new_python_gets_the_library_of_an_adopted_database(shop, facts):
     del facts["host"]["package"]
     facts["library"]["mariadb"] = "lost"

@@ -24,7 +24,7 @@ class Site:
 
     def __init__(self):
         self.status = gate.Status(quorum=True, nodes=[{"name": "n1", "role": "leader"}])
-        self.group = self.status.groups.add(name="job", slots=[{"owner": "a"}])
+        self.group = self.status.groups.add(name="job", slots=[{"owner": "a", "state": "serving"}])
         self.members = {
             name: self.group.members.add(id=name, state="live", restart_pending=False)
             for name in "abc"
@@ -117,12 +117,6 @@ def test_files_that_come_with_a_drop_in_are_not_reloaded_and_reach_one_host_at_a
     assert site.calls == ["b write", "b restart"]
 
 
-def test_an_older_agent_is_reloaded_with_its_old_files_before_its_restart(site):
-    site.members["b"].ClearField("restart_pending")
-    site.deploy(Action.RESTART, "b")
-    assert site.calls == ["b reload", "b write", "b restart"]
-
-
 def test_a_paused_groups_failing_primary_is_not_restarted_without_consent(site, monkeypatch):
     monkeypatch.setattr(click, "confirm", lambda *_, **__: False)
     site.group.pause.reason = "maintenance"
@@ -142,7 +136,7 @@ def test_a_vacant_slot_stops_a_deployment_unless_the_group_is_paused(site):
 
 
 def test_the_gate_opens_after_the_number_of_slots_is_lowered(site):
-    site.group.slots.add(owner="b")
+    site.group.slots.add(owner="b", state="serving")
     site.gate.begin([("job", "a")])
     del site.group.slots[1]
     site.gate.wait()

@@ -21,6 +21,8 @@ from tests.support.releases.recordings import RELEASES
 
 BIN = Path(sys.executable).parent
 UNSET = {name: None for name in os.environ if name.startswith("COORD_")}
+WITH_DIRECTORY = {f"0.{minor}.0": release for minor, release in enumerate(RELEASES[2:], 2)}
+"""By version, the releases that have `coordctl init`. The first two are both 0.1.0."""
 
 
 def coordctl(directory, line, code=0, typed=None):
@@ -33,16 +35,31 @@ def coordctl(directory, line, code=0, typed=None):
     return result.output
 
 
+class ReleasedPrograms:
+    """An earlier release's programs in `folder`, also for the hosts of tests.support.ssh_hosts."""
+
+    def __init__(self, version, folder):
+        self.folder = WITH_DIRECTORY[version].unpack(folder)
+        shutil.copytree(deploy_files(), folder / "deploy")
+        (info := folder / f"coord-{version}.dist-info").mkdir()
+        (info / "METADATA").write_text(f"Metadata-Version: 2.1\nName: coord\nVersion: {version}\n")
+        for name in ("coordd", "coordctl", "coord-agent"):
+            line = f'PYTHONPATH=/opt/coord/release exec {BIN / name} "$@"'
+            (folder / name).write_text(f"#!/bin/sh\n{line}\n")
+            (folder / name).chmod(0o755)
+
+    def coordctl(self, directory, line):
+        variables = {name: value for name, value in os.environ.items() if name not in UNSET}
+        variables["PYTHONPATH"] = str(self.folder)
+        command = [BIN / "coordctl", *shlex.split(line)]
+        subprocess.run(command, cwd=directory, env=variables, check=True, timeout=240)
+
+
 def released_directory(folder, addresses, options):
     """As 0.2.0 writes it, with the service `orders`."""
-    (release,) = (one for one in RELEASES if one.commit == "546d071")
-    old = release.unpack(folder / "old")
-    shutil.copytree(deploy_files(), old / "deploy")
-    program = f"import sys; sys.path.insert(0, '{old}'); from coord.cli.main import cli; cli()"
-    for where, line in ((".", f"init shop {addresses}"), ("shop", f"service add orders {options}")):
-        subprocess.run(
-            [sys.executable, "-c", program, *line.split()], cwd=folder / where, check=True
-        )
+    old = ReleasedPrograms("0.2.0", folder / "old")
+    old.coordctl(folder, f"init shop {addresses}")
+    old.coordctl(folder / "shop", f"service add orders {options}")
     return folder / "shop"
 
 

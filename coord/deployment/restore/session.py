@@ -38,6 +38,7 @@ from coord.deployment.restore.sources import COORDCTL, Source, from_disk, from_n
 from coord.deployment.restore.steps import RestoreRollout
 from coord.deployment.rollout.agents_password import lock_out
 from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.older_releases import refuse_older_units
 from coord.deployment.rollout.session import record_deployment, refuse_to_undo
 from coord.deployment.rollout.site import Site, refuse, select_hosts
 from coord.deployment.ssh import Connection, HostError, NeedsPassword
@@ -119,6 +120,7 @@ class Restore:
         site, config, code = self._site, load(self._path), package.build_package()
         self._surveys, problems = site.survey(list(site.load().hosts))
         refuse(problems, next=UNREACHABLE)
+        refuse_older_units(site, self._surveys, ["agent"])  # The restore stops the nodes itself.
         self._installed, changes = {}, []
         for host, survey in self._surveys.items():
             expected, own = config.cluster.id, parse_cluster(survey.get("text", CLUSTER_FILE))

@@ -148,7 +148,7 @@ def _is_unfinished(site: Site, file: PasswordFile, hosts: tuple[str, ...]) -> bo
         return False
     surveys, changes = plan_hosts(site, hosts, {})
     refuse_to_undo(site, surveys, changes)
-    if file.chosen == file.read():  # Only the hosts tell whether an earlier release has finished.
+    if file.chosen == file.read():  # Left by a release up to 0.6.0, finished or not.
         steps = (step for host in changes for step in host.plan.steps)
         return any(one.path == file.target for step in steps for one in step.write)
     earlier = File(file.target, f"{file.chosen}\n".encode())  # A colleague has changed it since.

@@ -3,12 +3,14 @@
 from collections.abc import Callable, Iterable, Iterator
 
 from coord.api.v1 import admin_pb2, types_pb2
+from coord.core.state import State
 from coord.deployment.model import Host
 from coord.deployment.rollout.interfaces import Client, Cluster, Console
 from coord.deployment.survey import MemberName
 from coord.errors import CoordError, PermissionDenied, Unauthenticated, Unavailable
 from coord.system.clock import monotonic_s, sleep
 from coord.wire.conditions import staleness_of
+from coord.wire.states import decode_state
 
 Status = admin_pb2.GetStatusResponse
 Session = tuple[str, int]
@@ -130,6 +132,15 @@ class HealthGate:
     def any_node_answers(self) -> bool:
         return bool(self.status or self._ask_each()[0])
 
+    def node_versions(self) -> dict[str, str]:
+        """By name, those of the nodes that run, with or without a majority."""
+        nodes = (node for response in self._ask_each()[0] for node in response.nodes)
+        return {node.name: node.version for node in nodes if node.role != "unreachable"}
+
+    def read_state(self) -> State:
+        backup = self.client().call(admin_pb2.BackupRequest(), admin_pb2.BackupResponse)
+        return decode_state(backup.state)
+
     def _ask_each(self) -> tuple[list[Status], int]:
         """The responses, and the number of nodes that gave none."""
         try:
@@ -180,8 +191,8 @@ class HealthGate:
     def why_needed(self, name: str) -> str:
         """Why the cluster cannot do without this node for a moment. One of fewer than three voters
         never can, so there it is enough that the others work."""
-        nodes = (self.status or Status()).nodes  # Those of an older release report only the role.
-        voters = [node.name for node in nodes if not (node.observer or node.role == "observer")]
+        nodes = (self.status or Status()).nodes
+        voters = [node.name for node in nodes if not node.observer]
         troubled = [problem for n in voters if n != name and (problem := self.node_problem(n))]
         needed = min(len(voters) // 2 + 1, len(voters) - 1)
         if name not in voters or len(voters) - 1 - len(troubled) >= needed:
@@ -229,7 +240,7 @@ class HealthGate:
 
     def _served(self, group: str) -> int:
         slots = self.group(group).slots
-        return sum(bool(slot.owner) and slot.state in ("", "serving") for slot in slots)
+        return sum(bool(slot.owner) and slot.state == "serving" for slot in slots)
 
     def _problems(self) -> Iterator[str]:
         yield from (self.status or Status()).violations

@@ -45,7 +45,7 @@ def replace_host(
             surveys, changes = plan_hosts(site, lost.others(site), {})
             site.refuse_if_outdated(surveys)
             (plan,) = (host.plan for host in changes if host.name == name)
-            # An earlier release may have deployed the new machine as the old one.
+            # For hosts' files from before 0.7.0, which may have gone to a new machine as the old.
             is_new = plan.new_node or plan.host in find_rebuilt(site, surveys, gate)
             is_new = is_new or not surveys[plan.host].facts.get("file")
             if is_new:

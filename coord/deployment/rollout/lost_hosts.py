@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from coord.api.v1 import admin_pb2
 from coord.config.load import parse, read_text
 from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
@@ -22,7 +21,6 @@ from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.site import Site, refuse
 from coord.deployment.survey import CLUSTER_FILE, Survey, ask
 from coord.engine.bootstrap import REPLACED_PREFIX
-from coord.wire.states import decode_state
 
 _MOVE_ASIDE = f"""cd "$0" 2>/dev/null && [ -e identity ] || exit 0
 aside=$(mktemp -d {REPLACED_PREFIX}XXXX)
@@ -166,8 +164,7 @@ def _read_roster(gate: HealthGate) -> Roster:
     that has yet to start."""
     if not gate.status:
         return Roster()
-    backup = gate.client().call(admin_pb2.BackupRequest(), admin_pb2.BackupResponse)
-    roster = decode_state(backup.state).roster
+    roster = gate.read_state().roster
     initial = (Node(name=NodeName(node.name)) for node in gate.status.nodes)
     return roster if roster.nodes else Roster(nodes=tuple(initial))
 

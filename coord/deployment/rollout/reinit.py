@@ -24,7 +24,7 @@ OWN_COMMITS: Final = (
     *("lacks recorded commits", "the primary never had", "errant transactions"),
     *("restored backup separates", "holds another database", "holds database"),
 )
-"""The words with which agents, including released ones, report data that the primary lacks."""
+"""The words with which agents report data that the primary lacks."""
 LIST: Final = (
     'cd /etc/coord/agents && if [ -e "$1" ]; then '
     'find "$1/" -ignore_readdir_race -mindepth 1 -maxdepth 1 -printf "%f/%i/"; fi'

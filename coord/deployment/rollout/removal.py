@@ -17,6 +17,7 @@ from coord.deployment.plan import check_cluster
 from coord.deployment.restore.record import forget_ancestors
 from coord.deployment.rollout import last_primary
 from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.older_releases import refuse_older_units
 from coord.deployment.rollout.session import deploy_hosts
 from coord.deployment.rollout.site import Site, refuse
 from coord.deployment.survey import (
@@ -184,6 +185,7 @@ def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bo
 
 def _survey(site: Site, hosts: list[Host]) -> dict[Host, Survey]:
     surveys, problems = site.survey(hosts)
+    refuse_older_units(site, surveys)
     cluster_id = load(site.load().config_path).cluster.id
     for host, survey in surveys.items():
         problems += [f"{host.name}: {problem}" for problem in check_cluster(survey, cluster_id)]

@@ -22,6 +22,7 @@ from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
 from coord.deployment.rollout.last_primary import check_data, first_members, forget_started
 from coord.deployment.rollout.lost_hosts import find_rebuilt, has_node_data, refuse_rebuilt
+from coord.deployment.rollout.older_releases import refuse_older_cluster, refuse_older_units
 from coord.deployment.rollout.password_changes import PasswordChanges
 from coord.deployment.rollout.site import DEPLOY, LEAVE_OUT, Site, refuse, select_hosts
 from coord.deployment.rollout.steps import Rollout
@@ -156,6 +157,7 @@ def plan_hosts(
 ) -> tuple[dict[Host, Survey], list[HostChanges]]:
     """Changes nothing. Raises HostError with the problems of all hosts."""
     surveys, problems = site.survey(select_hosts(site.load(), names))
+    refuse_older_units(site, surveys)
     changes, code, config = [], package.build_package(), load(site.directory / CLUSTER_FILE)
     for host, survey in surveys.items():
         plan = plan_host(host, survey, code, config.cluster.id, SystemClock().wall_ms() // 1000)
@@ -167,6 +169,8 @@ def plan_hosts(
             "nothing was changed, because only ssh reaches the nodes, and it cannot log in again "
             "without a prompt: use ssh-agent or ssh's ControlMaster, or open the nodes' gRPC port"
         )
+    if any(host.plan.install for host in changes):
+        refuse_older_cluster(site, surveys, config, code.version)
     return surveys, changes
 
 
@@ -211,7 +215,7 @@ def refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostCh
         ],
         next="get that file from whoever changed it, or go back to it: coordctl deploy --force",
     )
-    # Hosts of an earlier release have no record, and a section may be deleted by hand.
+    # Hosts that 0.2.0 has deployed have no record, and a section may be deleted by hand.
     revoked = {(one.service, one.host) for one in _revoked(changes)}
     refuse(
         [
@@ -291,7 +295,7 @@ def _compare_settings(cluster: Cluster) -> list[str]:
     try:
         differences = cluster.compare_settings()
     except Unavailable:
-        return []  # Nodes of the first release cannot tell. The rollout asks again.
+        return []  # The rollout asks again.
     if manual := [one for one in differences if one.action is Action.MANUAL]:
         raise CoordError(f"nothing was changed, because {manual[0]}")
     return [

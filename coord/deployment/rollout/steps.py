@@ -472,14 +472,8 @@ class Rollout:
         self._prepare(task.host)
         if self._has_problem(task.step):
             self._watch([task], hold_s=REPORT_S)  # It may be about to rejoin.
-        members = [*map(self._gate.member, task.step.members)]
         if self._has_problem(task.step):
             self._restart_broken(task)
-        elif not (task.step.unit.sdk or all(one.HasField("restart_pending") for one in members)):
-            # The cluster cannot plan a restart with an agent of an older release.
-            self._say(task, f"reloading {task.step.unit.name}")
-            task.host.reload_agent(task.step.unit)
-            self._watch([task], hold_s=REPORT_S)
 
     def _restart_broken(self, task: Task) -> None:
         """It does no work, so nothing is lost. Only a paused group keeps a primary that fails."""

@@ -68,6 +68,11 @@ class Hosts:
         assert holder.stdout.readline() == b"ready\n"
         (self.folder / address).write_text(str(holder.pid))
 
+    def offer(self, programs):
+        """The next installation on each host takes coord's programs from this folder."""
+        for host in self.holders:
+            self.run(host, "ln", "-sfn", programs, "/run/bin")
+
     def filter_input(self, command):
         """What later connections send passes through this shell command."""
         (self.folder / "filter").write_text(command)

@@ -1,0 +1,37 @@
+"""The directory that each earlier release has written."""
+
+import pytest
+
+from tests.support.directories import WITH_DIRECTORY, ReleasedPrograms, coordctl
+
+pytestmark = pytest.mark.slow
+
+SERVICES = (
+    "orders --database postgres --router 6432",
+    "stock --database mariadb --virtual-ip 10.0.0.100/24",
+    "web --port 8000 --router 8001 -- python3 -m web",
+)
+
+
+def contents(folder):
+    files = filter(lambda path: path.is_file(), folder.rglob("*"))
+    return {str(path.relative_to(folder)): path.read_bytes() for path in files}
+
+
+@pytest.mark.parametrize("version", WITH_DIRECTORY)
+def test_it_is_checked_and_exported_with_all_that_its_own_release_exports(version, tmp_path):
+    old, shop = ReleasedPrograms(version, tmp_path / "release"), tmp_path / "shop"
+    old.coordctl(tmp_path, "init shop 10.0.0.1 10.0.0.2 10.0.0.3")
+    for service in SERVICES:
+        old.coordctl(shop, f"service add {service}")
+    old.coordctl(shop, "deploy --export ../old")
+    written = contents(shop)
+
+    coordctl(shop, "config check")
+    coordctl(shop, "deploy --export ../new")
+
+    assert contents(shop) == written
+    before, after = (contents(tmp_path / name / "hosts") for name in ("old", "new"))
+    before = {name: content for name, content in before.items() if "/etc/" in name}
+    assert any(name.endswith("coord-orders/password") for name in before)
+    assert [name for name in before if after.get(name) != before[name]] == []
