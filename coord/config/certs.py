@@ -177,9 +177,9 @@ def _new_authority(
     key = ec.generate_private_key(ec.SECP256R1())
     root, public = _subject(name), key.public_key()
 
-    def sign(subject: x509.Name, lifetime: timedelta, path_length: int) -> x509.Certificate:
+    def sign(subject: x509.Name, path_length: int) -> x509.Certificate:
         return (
-            _builder(subject, root, public, lifetime)
+            _builder(subject, root, public, timedelta(days))
             .add_extension(x509.BasicConstraints(ca=True, path_length=path_length), critical=True)
             .add_extension(_usage(signs=False, certifies=True), critical=True)
             .add_extension(
@@ -188,9 +188,8 @@ def _new_authority(
             .sign(key, hashes.SHA256())
         )
 
-    # Earlier releases sign with the CA that lasts longest. Clients then accept their nodes too.
-    nodes, longer = x509.Name([_NODES_UNIT, *root]), timedelta(days, seconds=1)
-    return [sign(root, timedelta(days), 1), sign(nodes, longer, 0)], key
+    nodes = x509.Name([_NODES_UNIT, *root])
+    return [sign(root, 1), sign(nodes, 0)], key
 
 
 def issue(

@@ -113,7 +113,7 @@ class HostRemoval:
                 self._console.say(problem, err=True)
             # The address may belong to a blank machine or to another's by now.
             if survey and not any(check_cluster(survey, self._config.cluster.id)):
-                recorded = recorded_name(survey)  # An early release recorded none.
+                recorded = recorded_name(survey)  # Hosts that 0.2.0 has deployed have none.
                 is_installed = any(survey.get("written", unit.name) for unit in host.units)
                 if recorded == self._name or (is_installed and not recorded):
                     self._survey = survey

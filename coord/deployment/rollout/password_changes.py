@@ -27,7 +27,7 @@ class PasswordChanges:
         self._left = [f for f in files if (f.chosen or f.is_deploying) and f not in self._ending]
 
     def _can_end(self, file: PasswordFile) -> bool:
-        """Clients may have used the old password ever since an earlier release has left it."""
+        """A record from up to 0.6.0 ends no old password, which clients may have used since."""
         return file.is_deploying if file in self._two_passwords else file.has_new_password
 
     def describe(self) -> Iterator[str]:
