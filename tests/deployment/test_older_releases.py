@@ -9,8 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from coord.daemon.local import _reserve_ports
+from coord.deployment.model import Host
 from coord.deployment.rollout import older_releases, steps
 from coord.deployment.ssh import HostError
+from coord.deployment.survey import Survey
 from tests.support.directories import BIN, ReleasedPrograms, coordctl, tolerate_delays
 from tests.support.requirements import require, unavailable
 from tests.support.ssh_hosts import Hosts, separate
@@ -149,7 +151,7 @@ def test_the_previous_release_must_run_and_not_only_be_installed(site):
 
 @pytest.mark.parametrize(
     ("running", "level", "is_refused"),
-    [("0.7.0", 12, True), ("0.7.0", 14, False), ("0.8.0", 12, False)],
+    [("0.7.0", 12, True), ("0.7.0", 14, False), ("0.8.0", 12, False), ("unknown", 14, False)],
 )
 def test_a_cluster_of_the_previous_release_must_have_its_feature_level(running, level, is_refused):
     gate = SimpleNamespace(
@@ -162,3 +164,30 @@ def test_a_cluster_of_the_previous_release_must_have_its_feature_level(running, 
     refusal = pytest.raises(HostError, match=f"(?s)below feature level 14.*{TWO_WAYS}")
     with refusal if is_refused else nullcontext():
         older_releases.refuse_older_cluster(SimpleNamespace(gate=lambda: gate), {}, config, "0.8.0")
+
+
+NODE, ROUTER = "coordd@n1.service", "coord-router@job.service"
+UNFINISHED = {"pending": {AGENT: "RELOAD"}}
+
+
+@pytest.mark.parametrize(
+    ("installed", "active", "facts", "is_refused"),
+    [
+        ("0.5.0", {AGENT: "deactivating"}, {}, True),
+        ("0.5.0", {NODE: "failed", AGENT: "inactive", ROUTER: "active"}, {}, False),
+        ("0.7.0", {NODE: "active", AGENT: "active"}, UNFINISHED, True),
+        # Each new kind of database installs the same release again.
+        ("0.7.0", {NODE: "active", AGENT: "active"}, {}, False),
+        ("0.7.0", {NODE: "active", AGENT: "active"}, UNFINISHED | {"outdated": {NODE: "y"}}, False),
+        ("0.8.0", {NODE: "active", AGENT: "active"}, UNFINISHED, False),
+        ("0.10.0", {NODE: "active"}, {}, False),
+    ],
+)
+def test_what_counts_as_older_if_the_agent_predates_the_installation(
+    installed, active, facts, is_refused
+):
+    connection = SimpleNamespace(try_call=lambda *_: (0, '{"agent": 7}'), call=lambda *_: "yes")
+    host = {"version": f"coord-{installed}.dist-info", "package": "digest"}
+    surveys = {Host("n1", "n1", ()): Survey({"host": host, "active": active, **facts})}
+    with pytest.raises(HostError, match=TWO_WAYS) if is_refused else nullcontext():
+        older_releases.refuse_older_units(SimpleNamespace(connect=lambda _: connection), surveys)

@@ -93,7 +93,8 @@ def _running(survey: Survey) -> list[str]:
 
 
 def _is_older(version: str) -> bool:
-    return bool(version) and release(version) < release(PREVIOUS)
+    """False for a missing or unknown one."""
+    return [] < release(version) < release(PREVIOUS)
 
 
 def _refuse(problems: list[str]) -> None:
