@@ -14,7 +14,7 @@ from zipfile import ZipFile
 
 from coord import sqldump
 from coord.deployment.edits import refuse_existing
-from coord.deployment.model import Unit
+from coord.deployment.model import Unit, database_settings
 from coord.deployment.mysql_script import prepare
 from coord.deployment.service_texts import NewService
 from coord.deployment.ssh import Connection, HostError
@@ -174,7 +174,7 @@ class Database:
 
     def _command(self, action: str, *more: str) -> list[str]:
         agent = self._agent
-        table = agent.database_settings
+        table = database_settings(agent)
         user = (f"--reuid={agent.user}", f"--regid={agent.user}", "--init-groups", "--reset-env")
         parts = ["postgres_restore.sh"] * (action in ("restore", "replace_database"))
         folder = files("coord.deployment")

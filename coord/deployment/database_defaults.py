@@ -11,7 +11,7 @@ from typing import Final
 from coord.agent.databases.mysql.config.options import canonical
 from coord.deployment.agent_file import EXTENDS
 from coord.deployment.layout import AGENT_FILE, ServicePaths
-from coord.deployment.model import Host, Unit
+from coord.deployment.model import Host, Unit, database_settings
 
 _STORED_PROGRAMS: Final = {
     "log-bin-trust-function-creators=ON": "its application cannot create triggers or functions"
@@ -59,7 +59,7 @@ def missing_options(hosts: Iterable[Host]) -> Iterator[str]:
 
 def _unset(agent: Unit) -> list[str]:
     """Any value is the operator's choice, and so is a configuration file."""
-    table = agent.database_settings
+    table = database_settings(agent)
     if "config_file" in table:
         return []
     given = {re.split(r"[\s']", canonical(option))[0] for option in table.get("options", ())}

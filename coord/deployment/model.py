@@ -99,10 +99,10 @@ class Unit:
         unit that the directory lacks."""
         return self.files[0].content.decode("utf-8-sig") if self.files else ""
 
-    @property
-    def database_settings(self) -> dict[str, Any]:
-        """The database's table in an agent's configuration."""
-        return dict(tomllib.loads(self.main_text)[self.database])
+
+def database_settings(agent: Unit) -> dict[str, Any]:
+    """The database's table in an agent's configuration."""
+    return dict(tomllib.loads(agent.files[0].content.decode("utf-8-sig"))[agent.database])
 
 
 @dataclass(frozen=True, slots=True)

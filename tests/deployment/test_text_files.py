@@ -10,6 +10,7 @@ from coord.cli.rpc.client import read_token_file
 from coord.client.transport.channel import read_token
 from coord.deployment import history, identities
 from coord.deployment.directory import load
+from coord.deployment.model import database_settings
 from coord.deployment.removal import remove_service
 from coord.deployment.rollout.last_primary import first_members
 from coord.errors import ConfigError, CoordError
@@ -54,7 +55,7 @@ def shop(template, tmp_path):
 def read_all(shop):
     _, db, web, router = load(shop).hosts[0].units
     return (
-        db.database_settings,
+        database_settings(db),
         router.options,
         web.environment.needs_sdk,
         [file.content for file in web.files if file.path.endswith("db.env")],

@@ -15,7 +15,7 @@ from coord.deployment.changes import HostChanges
 from coord.deployment.database import Database
 from coord.deployment.edits import all_or_nothing
 from coord.deployment.layout import CLUSTER_FILE
-from coord.deployment.model import Host, Unit
+from coord.deployment.model import Host, Unit, database_settings
 from coord.deployment.password_file import PasswordFile
 from coord.deployment.plan import plan_host
 from coord.deployment.rollout.database_access import database_agents
@@ -134,7 +134,7 @@ class PasswordChange:
         """Why these steps cannot change the password."""
         for host, unit in self._agents.items():
             sources = {file.path: file.source for file in unit.files}
-            if sources.get(unit.database_settings.get("password_file", "")) != self.file.path:
+            if sources.get(database_settings(unit).get("password_file", "")) != self.file.path:
                 return f"{host.name} does not get its password_file from {self.file.source}"
         if len(self._lines()) != 1 and not self.is_unfinished:
             return f"{self.file.source} has two lines, from a change that was begun by hand"
@@ -144,7 +144,7 @@ class PasswordChange:
         """Why a change would not lock a lost machine out, or would lock out a member too."""
         if other_members:
             return f"its member {other_members[0]} would not get a new password"
-        if any("replication_role" in unit.database_settings for unit in self._agents.values()):
+        if any("replication_role" in database_settings(unit) for unit in self._agents.values()):
             return "it has a replication_role"
         return self.why_unmanaged()
 
