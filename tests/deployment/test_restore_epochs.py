@@ -14,6 +14,7 @@ from coord.api.v1 import types_pb2
 from coord.core.state import State
 from coord.deployment.restore.epochs import HOST_TRACES, directory_traces, highest_epoch
 from coord.deployment.restore.members import describe_members
+from tools.polling import wait_for
 
 EPOCH = 5_000_000
 ID = f"shop-r{EPOCH}"
@@ -66,6 +67,7 @@ async def test_what_a_member_logs_at_its_promotion_shows_the_term(tmp_path, capl
     with caplog.at_level(logging.INFO, "coord"):
         async with coord.testing.Member("web", "n1") as member:
             await member.promote(term=term)
+        wait_for(lambda: "demoted" in caplog.text)  # The SDK logs in the background.
     write(tmp_path / "journal", caplog.text)
     assert epoch_of_host(tmp_path) == EPOCH
 
