@@ -1,9 +1,10 @@
 """What each host should have, according to a cluster's directory."""
 
+import tomllib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,16 +29,12 @@ class PythonEnvironment:
     """A service's requirements.txt, installed."""
 
     folder: str
-    """On the host. Its name changes with `sources` and `hides_drivers`."""
+    """On the host. Its name changes with `sources`."""
     sources: tuple[tuple[str, bytes], ...] = field(repr=False)
     """The files that pip needs, by their path in the service's folder."""
     program: str
     """It must be on the service's PATH after the installation. Empty if it has a full path."""
     needs_sdk: bool
-    hides_drivers: bool
-    """Whether it cannot import the agents' database drivers from coord's installation."""
-    listed: frozenset[str]
-    """The normalized names of the packages that the requirements name."""
 
     @property
     def marker(self) -> str:
@@ -84,8 +81,6 @@ class Unit:
     environment: PythonEnvironment | None = None
     uses: tuple[str, ...] = ()
     """The databases whose address and password the program gets."""
-    hides_drivers: bool = False
-    """See `inventory.Service`."""
     notes: tuple[str, ...] = ()
     """Risks that the directory shows, each with its remedy. They are the same text on all hosts."""
     options: tuple[str, ...] = field(default=(), repr=False)
@@ -97,6 +92,17 @@ class Unit:
     def name(self) -> str:
         template = {"node": "coordd", "agent": "coord-agent", "router": "coord-router"}[self.kind]
         return f"{template}@{self.instance}.service"
+
+    @property
+    def main_text(self) -> str:
+        """A node's or an agent's configuration, which `directory.load` has checked. Empty for a
+        unit that the directory lacks."""
+        return self.files[0].content.decode("utf-8-sig") if self.files else ""
+
+
+def database_settings(agent: Unit) -> dict[str, Any]:
+    """The database's table in an agent's configuration."""
+    return dict(tomllib.loads(agent.files[0].content.decode("utf-8-sig"))[agent.database])
 
 
 @dataclass(frozen=True, slots=True)

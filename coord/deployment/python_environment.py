@@ -11,7 +11,8 @@ from hashlib import sha256
 from importlib.resources import files as package_files
 from typing import Final
 
-from coord.deployment.layout import DEPLOY_FILE, OWN_DRIVERS_KEY, REQUIREMENTS_FILE, ServicePaths
+from coord.config.load import read_text
+from coord.deployment.layout import REQUIREMENTS_FILE, ServicePaths
 from coord.deployment.model import File, PythonEnvironment
 
 SCRIPT: Final = "python_environment.sh"
@@ -23,29 +24,25 @@ _PACKAGE_NAME: Final = re.compile(
     r"(?m)^\s*(?:\S*/(?=\S+\.whl)(\w+)|(\w+)(?=-\S+\.whl)|(\w[\w.-]*))"
 )
 """At the start of a requirement, or of a wheel's file name."""
-_OTHER_DRIVERS: Final = {
-    "psycopg": ("psycopg2", "psycopg2-binary", "psycopg2cffi", "asyncpg", "pg8000", "pygresql"),
-    "pymysql": ("mysqlclient", "mysql-connector-python", "mariadb", "asyncmy"),
-}
-"""By the agents' driver for the same database."""
 
 
 def describe(
-    paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool, hides_drivers: bool
+    paths: ServicePaths, files: Mapping[str, File], program: str, *, sdk: bool
 ) -> PythonEnvironment | None:
-    """`files` are the service's own, by their path on the host. None without requirements."""
-    contents = {path.removeprefix(f"{paths.etc}/"): file.content for path, file in files.items()}
-    if REQUIREMENTS_FILE not in contents:
+    """`files` are the service's own, by their path on the host. None without requirements.
+    Raises ConfigError."""
+    by_name = {path.removeprefix(f"{paths.etc}/"): file for path, file in files.items()}
+    if REQUIREMENTS_FILE not in by_name:
         return None
-    lists = dict(_requirement_files(REQUIREMENTS_FILE, contents, paths.etc, set()))
+    lists = dict(_requirement_files(REQUIREMENTS_FILE, by_name, paths.etc, set()))
     named = {one for name, text in lists.items() for one in _named_paths(name, text)}
     sources = {
-        name: content
-        for name, content in sorted(contents.items())
+        name: file.content
+        for name, file in sorted(by_name.items())
         if name in lists or any(one in (name, ".") or name.startswith(f"{one}/") for one in named)
     }
     sums = "".join(f"{name} {sha256(content).hexdigest()}\n" for name, content in sources.items())
-    sums += OWN_DRIVERS_KEY * hides_drivers
+    sums += "own_drivers"  # Reuses the environments of 0.7.0 that hide the drivers, and no others.
     folder = f"{paths.environments}/{sha256(sums.encode()).hexdigest()[:16]}"
     # pip runs before the files are in their place, so it gets copies.
     for name in lists:
@@ -53,27 +50,12 @@ def describe(
             f"{paths.etc}/".encode(), f"{folder}/source/".encode()
         )
     names = ("".join(found) for text in lists.values() for found in _PACKAGE_NAME.findall(text))
-    listed = frozenset(re.sub(r"[-_.]+", "-", name).lower() for name in names)
     return PythonEnvironment(
         folder,
         tuple(sources.items()),
         program="" if "/" in program else program,
-        needs_sdk=sdk or "coord" in listed,
-        hides_drivers=hides_drivers,
-        listed=listed,
+        needs_sdk=sdk or "coord" in map(str.lower, names),
     )
-
-
-def driver_notes(environment: PythonEnvironment, service: str) -> Iterator[str]:
-    """A library that supports several drivers may prefer the agents' one, as Django does."""
-    for driver, others in _OTHER_DRIVERS.items():
-        own = [name for name in others if name in environment.listed]
-        if own and not environment.hides_drivers and driver not in environment.listed:
-            yield (
-                f"{service} lists {own[0]}, but its libraries may take {driver} instead, from a "
-                f"host's database agent; set {OWN_DRIVERS_KEY} = true for it in {DEPLOY_FILE}, "
-                f"and list every driver that it imports"
-            )
 
 
 def path_variable(environment: PythonEnvironment) -> str:
@@ -111,27 +93,25 @@ def installer(
     command = ["bash", SCRIPT, environment.folder, user, environment.program]
     command.append("sdk" * environment.needs_sdk)
     files = {f"source/{name}": content for name, content in environment.sources}
-    for name in (SCRIPT, *[HIDING_MODULE] * environment.hides_drivers):
+    for name in (SCRIPT, HIDING_MODULE):
         files[name] = (package_files("coord.deployment") / name).read_bytes()
     return command, {**files, **wheels}
 
 
 def _requirement_files(
-    name: str, contents: Mapping[str, bytes], etc: str, seen: set[str]
+    name: str, files: Mapping[str, File], etc: str, seen: set[str]
 ) -> Iterator[tuple[str, str]]:
     """This file and those that it includes, with their texts. Comments are left out, and paths in
     the service's folder `etc` are made relative."""
-    if name in seen or name not in contents:
+    if name in seen or name not in files or not (source := files[name].source):
         return
     seen.add(name)
-    # PowerShell redirects the output of `pip freeze` as UTF-16, which pip understands.
-    is_wide = contents[name].startswith((b"\xff\xfe", b"\xfe\xff"))
-    text = contents[name].decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
-    text = re.sub(r"(?m)(^|\s)#.*", "", text).replace(f"{etc}/", "./" + "../" * name.count("/"))
+    text = re.sub(r"(?m)(^|\s)#.*", "", read_text(source))
+    text = text.replace(f"{etc}/", "./" + "../" * name.count("/"))
     yield name, text
     for included in _INCLUDE.findall(text):
         path = posixpath.normpath(posixpath.join(posixpath.dirname(name), included))
-        yield from _requirement_files(path, contents, etc, seen)
+        yield from _requirement_files(path, files, etc, seen)
 
 
 def _named_paths(name: str, text: str) -> Iterator[str]:

@@ -27,6 +27,7 @@ from coord.client.transport.channel import error_of, metadata_for
 from coord.core.identity import ClusterIdentity
 from coord.errors import (
     ACCESS_ERRORS,
+    ConfigError,
     Conflict,
     CoordError,
     OutcomeUnknown,
@@ -36,6 +37,7 @@ from coord.errors import (
     cause_text,
     settles_request,
 )
+from coord.system.files import read_utf8
 from coord.system.terminal import terminal_width
 from coord.wire.conditions import staleness_of
 
@@ -166,9 +168,9 @@ class ClusterClient:
     def renew_token(self) -> bool:
         """For a command that outlasts its token. Return whether the file has another one."""
         before = self.guard.credentials
-        with suppress(OSError, ValueError, CoordError):
+        with suppress(OSError, CoordError):
             if self._token_file and self._token_file.is_file():
-                self.guard.credentials = _credentials(self._token_file.read_text().strip())
+                self.guard.credentials = _credentials(read_token_file(self._token_file))
         return self.guard.credentials != before
 
     def run(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
@@ -379,6 +381,17 @@ class ClusterClient:
             error = to_coord_error(failure, changing=pending.mutating)
             raise self.guard.note_failure(endpoint, error) from None
         return response
+
+
+def read_token_file(file: Path | None) -> str:
+    """Empty without a file, or for an empty one. Raises ConfigError."""
+    try:
+        token = read_utf8(file).strip() if file else ""
+    except OSError as error:
+        raise ConfigError(f"cannot read the token in {file}: {error.strerror}") from None
+    if not (token.isascii() and token.isprintable()):
+        raise ConfigError(f"{file} must hold one line of ASCII, as printed by `coordctl token`")
+    return token
 
 
 def _credentials(token: str) -> tuple[tuple[str, str], ...]:
