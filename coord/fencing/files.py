@@ -73,7 +73,7 @@ class FileGuard:
     def _checked(self, target: Path, term: int) -> Iterator[None]:
         paths = [target]
         if self.path.is_symlink() and os.access(self.path.parent, os.W_OK):
-            paths.insert(0, self.path)  # Earlier releases keep the term beside the link.
+            paths.insert(0, self.path)  # The first build of 0.1.0 stored terms only there.
         with ExitStack() as locks:
             for path in paths:
                 lock = locks.enter_context(_locked(path))
@@ -102,7 +102,7 @@ def _locked(path: Path) -> Iterator[int]:
         cleanup.callback(os.close, descriptor)
         if created:
             _copy_metadata(path, descriptor, add_mode=0o600)
-        # Releases up to 0.2.0 rely on an exclusive lock. Writers share it to exclude them.
+        # Writers share it. A newer term that may not delete their files locks it exclusively.
         fcntl.flock(descriptor, fcntl.LOCK_SH)
         # Closing alone would leave the lock with a child that was forked meanwhile.
         cleanup.callback(fcntl.flock, descriptor, fcntl.LOCK_UN)

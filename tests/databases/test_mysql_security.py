@@ -1,16 +1,12 @@
 """Accounts, TLS and reloading on MariaDB and MySQL."""
 
-from pathlib import Path
-
 import pymysql
 import pytest
 
 from coord.config import certs
-from tests.support.releases.recordings import RELEASES
 from tools.harness.databases import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases("mariadb", matrix=["mysql"])]
-REPOSITORY = Path(__file__).parents[2]
 
 
 def make_certificates(cluster, name):
@@ -64,30 +60,6 @@ def test_no_clone_from_a_primary_without_tls_or_with_another_ca(cluster):
     b.start()
     wait_for(lambda: "SSL" in b.log(), "the log names the cause")
     assert not (b.data / "coord.database").exists()
-
-
-@pytest.mark.matrix
-def test_upgrading_the_agent_closes_root_on_running_servers(cluster):
-    a, b, installed = cluster.a, cluster.b, cluster.dir / "installed"
-    RELEASES[0].unpack(cluster.dir / "old")
-    installed.symlink_to("old")
-    a.env["PYTHONPATH"] = b.env["PYTHONPATH"] = str(installed)
-    cluster.bootstrap(a, b)
-    pids = [(host.data / "server.pid").read_text() for host in (a, b)]
-    installed.unlink()
-    installed.symlink_to(REPOSITORY)
-    for host in (b, a):
-        # MySQL's root@localhost was open to every local user, but only on the socket.
-        where = {"unix_socket": f"{host.data}/server.sock"} if cluster.database == "mysql" else {}
-        host.connect(user="root", password="", **where).close()
-        host.reload()
-        wait_for((host.data / "coord.applied").exists)
-        assert_denied(host, "root", "", **where)
-        assert "restart pending" not in host.log()
-    a.insert(3)
-    wait_for(lambda: b.count() == 3)
-    assert not b.writable()
-    assert [(host.data / "server.pid").read_text() for host in (a, b)] == pids
 
 
 @pytest.mark.databases(matrix=["mariadb"])

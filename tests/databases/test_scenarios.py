@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 from tools.chaos.databases import crash_campaign
 from tools.chaos.databases.crash_campaign import reboot
 from tools.harness.databases import SQL_ERRORS, wait_for
@@ -217,31 +217,23 @@ def test_a_coordinator_outage_leaves_the_group_readable_and_ends_by_itself(clust
 
 
 @pytest.mark.matrix
-@pytest.mark.parametrize("method", ["reload", "reboot"])
-def test_servers_of_the_previous_release_are_taken_over_without_a_clone(cluster, method):
+def test_a_reload_takes_over_the_servers_of_the_previous_release(cluster):
     a, b = hosts = cluster.a, cluster.b
     for host in hosts:
-        RELEASES[0].unpack(host.home / "package")
-        host.env["PYTHONPATH"] = str(host.home / "package")
+        host.env["PYTHONPATH"] = str(PREVIOUS.unpack(host.home / "package"))
     cluster.bootstrap(a, b)
     a.insert(3)
-    assert not (a.data / "coord.verified").exists(), "this is not the previous release"
-    tables = "base" if cluster.database == "postgres" else "shop"
-    inodes = [(host.data / tables).stat().st_ino for host in hosts]
-    if method == "reboot":
-        cluster.crash()
+    pid_file = "postmaster.pid" if cluster.database == "postgres" else "server.pid"
+    pids = [(host.data / pid_file).read_text() for host in hosts]
     for host in (b, a):
         shutil.rmtree(host.home / "package/coord")
         (host.home / "package/coord").symlink_to(Path(__file__).parents[2] / "coord")
-        host.reload() if method == "reload" else reboot(host)
-    wait_for(lambda: all((host.data / "coord.verified").exists() for host in hosts))
-    primary = cluster.primary()
-    assert primary is a or method == "reboot"
-    primary.insert(1)
-    cluster.wait_for_standby(b if primary is a else a, primary)
-    primary.crash()
+        host.reload()
+    a.insert(1)
+    cluster.wait_for_standby(b, a)
+    assert [(host.data / pid_file).read_text() for host in hosts] == pids
+    a.crash()
     assert cluster.primary().count() == 4
-    assert [(host.data / tables).stat().st_ino for host in hosts] == inodes
 
 
 @pytest.mark.matrix

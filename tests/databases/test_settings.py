@@ -9,7 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
@@ -138,8 +138,7 @@ def test_postgres_reports_values_that_change_while_the_files_do_not(cluster):
 @pytest.mark.parametrize("released", ["agent", "node"])
 @pytest.mark.any_version
 def test_a_server_that_would_not_start_is_not_restarted_across_releases(cluster, released):
-    (release,) = (one for one in RELEASES if one.commit == "546d071")
-    a, old = cluster.a, str(release.unpack(cluster.dir / "old"))
+    a, old = cluster.a, str(PREVIOUS.installed)
     if released == "agent":
         a.env["PYTHONPATH"] = old
     else:
@@ -152,7 +151,6 @@ def test_a_server_that_would_not_start_is_not_restarted_across_releases(cluster,
     with (a.data / "postgresql.auto.conf").open("a") as file:
         file.write("shared_bufers = 1GB\n")
     expect_warning(cluster, "db-a: the server would not start again")
-    assert ("warning_details" in group(cluster)) == (released == "agent")
     details = json.loads(cluster.coordctl("status", "-o", "json").stdout)["warning_details"]
     assert ("would_not_start", "db-a") in [(one["code"], one["member"]) for one in details]
     arguments = ("restart", GROUP, "--dry-run")

@@ -154,7 +154,7 @@ def test_mode_and_owner_are_kept(tmp_path):
 def test_a_symlink_is_followed_and_shares_the_term_of_its_target(tmp_path):
     link, target = tmp_path / "link", tmp_path / "state"
     link.symlink_to(target)
-    (tmp_path / f".link.term-{8:020d}").touch()  # Where the previous release keeps it.
+    (tmp_path / f".link.term-{8:020d}").touch()  # As the first build of 0.1.0 stored it.
     with pytest.raises(StaleTerm):
         FileGuard(link).write(7, b"late")
     FileGuard(link).write(8, b"new")

@@ -123,7 +123,9 @@ def test_old_transactions_do_not_overtake_a_new_primary_between_its_attempts(log
         taking_over.result()
 
 
-def test_a_transaction_that_began_under_the_released_function_is_ended(connect, login, tmp_path):
+def test_a_transaction_that_began_under_the_stored_function_of_0_2_is_ended(
+    connect, login, tmp_path
+):
     show = "from coord.fencing.postgres import INSTALL; print(INSTALL)"
     released = RELEASES[2].unpack(tmp_path)
     connect().execute(subprocess.check_output([sys.executable, "-c", show], cwd=released))
@@ -157,15 +159,11 @@ def test_a_writer_of_the_same_term_keeps_its_file(tmp_path):
         assert one.wait(TIMEOUT_S) == 0
 
 
-@pytest.mark.parametrize("obstacle", ["earlier release", "sticky directory"])
-def test_a_file_writer_that_cannot_be_fenced_off_is_waited_for(tmp_path, monkeypatch, obstacle):
+def test_a_file_writer_that_cannot_be_fenced_off_is_waited_for(tmp_path, monkeypatch):
     def refuse(*_):
         raise PermissionError
 
-    if obstacle == "earlier release":
-        monkeypatch.setenv("PYTHONPATH", str(RELEASES[2].unpack(tmp_path)))
-    else:
-        monkeypatch.setattr(os, "unlink", refuse)
+    monkeypatch.setattr(os, "unlink", refuse)  # As in a sticky directory.
     guard = FileGuard(tmp_path / "state")
     with (
         ThreadPoolExecutor() as pool,

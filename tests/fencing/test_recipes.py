@@ -1,4 +1,4 @@
-"""Runs each Python example of docs/how-to/fencing.md, as it is now and in each release."""
+"""Runs each Python example of docs/how-to/fencing.md, now and in the previous release."""
 
 import ast
 import inspect
@@ -13,17 +13,14 @@ from sqlalchemy import orm
 
 from coord.errors import StaleTerm
 from tests.support.releases.programs import read_programs
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 
 pytestmark = pytest.mark.slow
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/fencing.md").read_text()
 RECIPES = re.findall(r"^```python\n(.*?)^```", PAGE, re.M | re.S)
 RECIPES += [
-    source
-    for release in RELEASES
-    for name, source in read_programs(release).items()
-    if name.startswith("fencing-")
+    source for name, source in read_programs(PREVIOUS).items() if name.startswith("fencing-")
 ]
 SQLITE, POSTGRES, FENCES = (
     sorted({recipe for recipe in RECIPES if name in recipe})

@@ -441,7 +441,7 @@ class Cluster:
         wait_for(lambda: standby.probe("standby") == 200, f"{standby} is in service")
 
         def listed() -> bool:
-            # The agents of 0.1.0, which the upgrade tests run, write "who may follow".
+            # The agents of 0.1.0, which produce old data for tests, write "who may follow".
             lists = re.findall(r"(?:promotable standbys|who may follow\)?): (.*)", primary.log())
             return bool(lists) and standby.name in lists[-1]
 

@@ -75,6 +75,6 @@ class DiskWatch:
 
 
 def _works(member: types_pb2.Member) -> bool:
-    """Whether it is live, primary or eligible, and reports no stall (0.4.0 never does)."""
+    """Whether it is live, primary or eligible, and reports no stall."""
     stalled = any(one.code == DatabaseCode.VOLUME_STALLED.name for one in member.warning_details)
     return member.state == "live" and not stalled and bool(member.slots or not member.ineligible)

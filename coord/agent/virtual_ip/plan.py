@@ -36,13 +36,13 @@ class AddressPlan:
     def after(
         cls, saved: Mapping[str, Any] | None, configured: tuple[VirtualIp, ...], hooks: Hooks
     ) -> Self:
-        """`saved` is the previous agent's `to_json`. An older release hands over none."""
+        """`saved` is the previous agent's `to_json`, or None if there was no handoff."""
         plan = cls(configured, hooks)
         if saved is None:
             return plan
         held = (VirtualIp(ip_interface(address), name) for address, name in saved["addresses"])
         plan.former = [virtual for virtual in held if virtual not in configured]
-        if (promoted := saved.get("hooks")) is None:
+        if (promoted := saved["hooks"]) is None:
             return plan
         undo = [tuple(hook) for hook in promoted["former"]]
         changed = tuple(promoted["on_promote"]) != hooks.on_promote

@@ -8,7 +8,7 @@ on a clone of a host that is still running.
 
 import json
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -56,28 +56,18 @@ def host_identity(directory: Path) -> dict[str, str]:
     return {"boot": boot, "namespace": os.readlink("/proc/self/ns/pid"), "origin": " ".join(origin)}
 
 
-def trusted(
-    stored: Mapping[str, Any], here: Mapping[str, str], alive: Callable[[int, int], bool | None]
-) -> list[MonitoredMember]:
-    """The stored members whose processes can be checked in the environment `here`."""
-    if (stored["boot"], stored["namespace"]) != (here["boot"], here["namespace"]):
+def trusted(stored: Mapping[str, Any], here: Mapping[str, str]) -> list[MonitoredMember]:
+    """The stored members, if their processes can be checked in the environment `here`."""
+    if any(stored.get(key) != value for key, value in here.items()):
         return []
-    members = [_member_from_json(dict(entry)) for entry in stored["wards"]]
-    if "origin" in stored:
-        return members if stored["origin"] == here["origin"] else []
-    # An older agent's file has no origin. Trust only entries with a process that runs here.
-    return [
-        member for member in members if any(alive(*holder) for holder in member.holders.items())
-    ]
+    return [_member_from_json(dict(entry)) for entry in stored["wards"]]
 
 
 def read(directory: Path) -> list[MonitoredMember]:
     """The previous agent's members, if it ran in this directory on this host since the last
     boot."""
     try:
-        return trusted(
-            json.loads((directory / FILE).read_text()), host_identity(directory), procfs.alive
-        )
+        return trusted(json.loads((directory / FILE).read_text()), host_identity(directory))
     except (OSError, ValueError, KeyError, TypeError, AttributeError):
         return []  # Without registrations, leases expire normally: slower, but as safe.
 

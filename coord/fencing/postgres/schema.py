@@ -24,8 +24,8 @@ LIMIT_IDLENESS: Final = f"""set_config('idle_in_transaction_session_timeout', '{
 
 _CHECK_MS: Final = 500
 
-# The other transactions at this fence. One that began under the function of an earlier release
-# shows no term, but if it shares the lock, it has the committed one.
+# The other transactions at this fence. One that began under the function that 0.1.0 or 0.2.0
+# has installed shows no term, but if it shares the lock, it has the committed one.
 _OTHERS: Final = """(
     SELECT pid, virtualtransaction AS id, bool_or(is_fence) AS holds, coalesce(
         max(low) FILTER (WHERE objsubid = 2 AND high = tag) << 32

@@ -17,7 +17,7 @@ from coord.errors import Unavailable
 from coord.system.process import process_stat
 from tests.support.agent.lan import ENVIRONMENT, Lan
 from tests.support.processes import children, is_alive
-from tests.support.releases.recordings import RELEASES
+from tests.support.releases.recordings import PREVIOUS
 from tools.polling import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces", "arping")]
@@ -238,7 +238,7 @@ def test_a_recorded_address_is_not_taken_for_the_hosts_own(hosts, group, tmp_pat
     (records := tmp_path / "records").mkdir()
     monkeypatch.setitem(ENVIRONMENT, "COORD_VIRTUAL_IPS", str(records))
     hosts[0].sh(EMPTY_INTERFACE)
-    # Behind a shell, the agent does not recognise the script, as if an older release had run it.
+    # Behind a shell, the agent does not recognise the script.
     a = Agent(hosts[0], group, f"[hooks]\non_promote = \"sh -c '{SCRIPT} add {ALONE} v0'\"\n")
     a.until(serving=True)
     (record,) = records.iterdir()
@@ -303,9 +303,10 @@ def test_a_fault_that_the_member_already_has_does_not_prevent_a_reload(hosts, gr
     wait_for(lambda: a.status().get("agent") not in (None, before))
 
 
-def test_an_old_guardian_removes_the_address_and_runs_the_hook(hosts, group, tmp_path):
-    RELEASES[0].require_working_agent()
-    installation = RELEASES[0].unpack(tmp_path / "installation")
+def test_the_previous_releases_guardian_removes_the_address_and_runs_the_hook(
+    hosts, group, tmp_path
+):
+    installation = PREVIOUS.unpack(tmp_path / "installation")
     a = Agent(hosts[0], group, hooks(V4), cwd=installation)
     a.until(role="primary")
     (installation / "coord").rename(installation / "old")

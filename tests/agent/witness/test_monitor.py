@@ -161,17 +161,6 @@ async def test_state_that_may_be_a_copy_proves_no_death(tmp_path, sleepers, othe
     assert reported(tmp_path) == []
 
 
-async def test_live_processes_in_an_older_file_stay_watched(tmp_path, sleepers):
-    holder = sleepers.start()
-    contents = await stored(tmp_path, holder)
-    del contents["origin"]
-    (tmp_path / registry.FILE).write_text(json.dumps(contents))
-    witness = RecordingWitness(tmp_path)
-    witness.resume()
-    sleepers.kill(holder)
-    await eventually(lambda: witness.ended == ["a"])
-
-
 @pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM, errno.EPERM, errno.ENOSYS])
 async def test_a_failed_pidfd_proves_no_death(tmp_path, sleepers, monkeypatch, code):
     def fail(pid):

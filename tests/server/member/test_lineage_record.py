@@ -177,22 +177,7 @@ async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
         assert group.stored == before
 
 
-async def test_below_level_3_only_the_members_are_recorded(serving, tmp_path):
-    async with serving() as env:
-        group = await Group(env, tmp_path).start(level=0)
-        assert (group.stored.heirs, group.stored.lineage) == (("a", "b"), None)
-        request = member_pb2.HeirsRequest(
-            group="g", slot_term={"term": group.term}, data="db", lineage={"sequence": 1}
-        )
-        assert not (await env.members.Heirs(request)).HasField("lineage")
-        assert group.stored.lineage is None
-        request.data, request.replaces_data = "new", "db"
-        assert "has the data db" in (await refusal(env.members.Heirs(request)))[1]
-        await env.admin.Failover(admin_pb2.FailoverRequest(group="g", to="b"))
-        assert not group.stored.slots[0].forced
-
-
-async def test_an_older_agent_and_a_restore_clear_the_record(serving, tmp_path):
+async def test_a_list_without_lineage_and_a_restore_clear_the_record(serving, tmp_path):
     async with serving() as env:
         group = await Group(env, tmp_path).start()
         assert group.stored.lineage

@@ -113,7 +113,7 @@ async def _observe(nodes: pool.ChannelPool, group: str, member: str) -> None:
 def _read_registry(folder: Path) -> list[registry.MonitoredMember]:
     kernel = current().kernel
     stored = kernel.read(registry.FILE)
-    return registry.trusted(stored, kernel.boot_identity, procfs.alive) if stored else []
+    return registry.trusted(stored, kernel.boot_identity) if stored else []
 
 
 def _write_registry(folder: Path, members: list[registry.MonitoredMember]) -> None:

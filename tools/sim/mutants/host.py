@@ -81,9 +81,9 @@ def log_before_kill(patches: Patches) -> None:
     agents=True,
 )
 def copied_state_is_death(patches: Patches) -> None:
-    def trusted(original: Original, stored: Any, here: Any, alive: Any) -> Any:
+    def trusted(original: Original, stored: Any, here: Any) -> Any:
         rebooted = stored["boot"] != here["boot"]
-        return [replace(member, ended=rebooted) for member in original(stored, stored, alive)]
+        return [replace(member, ended=rebooted) for member in original(stored, stored)]
 
     patches.wrap(registry, "trusted", trusted)
 

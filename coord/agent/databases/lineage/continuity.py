@@ -23,7 +23,7 @@ ATTEMPTS: Final = 3
 
 
 def _identity(status: os.stat_result) -> str:
-    # Earlier releases hash the newline too.
+    # The digest that every release has stored in the file includes the newline.
     text = f"{boot_id()}\n {status.st_dev} {status.st_ino}"
     return hashlib.sha256(text.encode()).hexdigest()
 

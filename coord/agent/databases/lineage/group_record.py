@@ -27,7 +27,6 @@ from coord.client.transport.pool import ChannelPool
 from coord.client.transport.refusals import Refusals
 from coord.errors import (
     ACCESS_ERRORS,
-    Conflict,
     CoordError,
     OutcomeUnknown,
     TooMuch,
@@ -44,8 +43,7 @@ RPC_TIMEOUT_S = 2.0
 """For one attempt on one node."""
 TIMEOUT_MS = 5_000
 SLACK = " slack "
-"""Appended to the position, so that an agent without quorum commit cannot read the record. It would
-take any promotable standby for complete."""
+"""In a stored position, it precedes the record's `slack`."""
 SEQUENCE_GAP = 1 << 20
 """A new agent skips this many numbers, to outrank its predecessor's writes in flight."""
 
@@ -57,8 +55,6 @@ class GroupState(NamedTuple):
     """The identifier of the group's database."""
     promotable: tuple[str, ...]
     record: LineageRecord = LineageRecord()
-    has_lineage: bool = False
-    """The nodes record lineage and report `forced` (feature level 3)."""
     owner_term: int = 0
     """The current owner's term; 0 if there is none."""
     forced: bool = False
@@ -95,8 +91,6 @@ class GroupRecord:
     ) -> None:
         """`session` returns the member's current session id, as proof that it owns the slot."""
         self._session = session
-        self.has_lineage = False
-        """`GroupState.has_lineage` of the last response; False before the first."""
         self.failsafe = FailsafeState(clock)
         """What the member knows while no node answers. The driver's `use_failsafe` replaces this
         placeholder. Each response updates its promotable members."""
@@ -188,10 +182,7 @@ class GroupRecord:
     async def record(
         self, slot: int, data: str, record: LineageRecord, *, replaces: str = ""
     ) -> None:
-        """Like `set_promotable`, with lineage if the nodes support it. Call `read` first."""
-        if not self.has_lineage:
-            await self.set_promotable(slot, record.term, data, record.promotable)
-            return
+        """Like `set_promotable`, with lineage. Call `read` first."""
         self._sequence += 1
         request = member_pb2.HeirsRequest(
             group=self._group,
@@ -215,7 +206,6 @@ class GroupRecord:
         promotable, stored = tuple(response.heirs), response.lineage
         self.failsafe.promotable = promotable
         self._leadership = response.header.cluster_uid, response.header.raft_term
-        self.has_lineage = response.HasField("lineage")
         if stored.sequence > self._sequence:
             self._sequence = stored.sequence + SEQUENCE_GAP
         record = LineageRecord(promotable=promotable)
@@ -237,14 +227,7 @@ class GroupRecord:
                     f"cannot read the lineage of group {self._group} ({error}); run the same "
                     f"version of coord-agent as its last primary"
                 ) from None
-        return GroupState(
-            response.data,
-            promotable,
-            record,
-            self.has_lineage,
-            response.owner_term,
-            response.forced,
-        )
+        return GroupState(response.data, promotable, record, response.owner_term, response.forced)
 
     async def _call(
         self, request: member_pb2.HeirsRequest, *, in_doubt: bool = False
@@ -275,8 +258,7 @@ class GroupRecord:
                 in_doubt |= changing and isinstance(error, OutcomeUnknown)
                 last_error = f"{endpoint}: {cause_text(error)}"
                 if not isinstance(error, (Unavailable, OutcomeUnknown, TooMuch, *ACCESS_ERRORS)):
-                    # A Conflict always comes from the log, but older nodes do not mark it.
-                    if not in_doubt or settles_request(error) or isinstance(error, Conflict):
+                    if not in_doubt or settles_request(error):
                         raise
                     break
                 if refusals.add(endpoint, error):

@@ -51,7 +51,10 @@ class PromotionDecision:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LineageRecord:
-    """What the last primary recorded. Older agents and nodes record only `promotable`."""
+    """What the last primary recorded.
+
+    One that the first build of 0.1.0 stored has only `promotable`, or not even that.
+    """
 
     term: int = 0
     promotable: tuple[str, ...] = ()

@@ -216,11 +216,7 @@ class LineageTracker:
             unchanged=continuity.unchanged(self._directory),
             unproven=self.unproven,
         )
-        if not group_state.has_lineage:
-            # These nodes cannot report an operator's override, so a wait might never end.
-            excluded = bool(group_state.promotable) and me.member not in group_state.promotable
-            me = replace(me, verified=True, forced=bool(term) and excluded)
-        elif group_state.is_forced(term) and term != record.term:
+        if group_state.is_forced(term) and term != record.term:
             me = replace(me, forced=True)
         if rules.self_sufficient(me, record):
             decision = rules.promotion(me, record, {})
@@ -370,11 +366,10 @@ class LineageTracker:
                 return  # Waiting for a node would only delay the caller's checks.
             written = self._written
             due = at_once or self._clock.member_ms() - self._written_ms >= REFRESH_MS
-            moved = due and new != written and self._group_record.has_lineage
             if (
                 written is None
                 or (new.promotable, new.slack) != (written.promotable, written.slack)
-                or moved
+                or (due and new != written)
             ):
                 await self._write()
 

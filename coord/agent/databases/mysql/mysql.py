@@ -1,8 +1,8 @@
 """The MySQL dialect of the driver in driver.py.
 
 Every promotion writes a term marker, an empty transaction whose number is the term. It shows that
-the promotion is complete even while the primary is read-only, and older agents wait for it. Markers
-hold no data, so histories are compared without them.
+the promotion is complete even while the primary is read-only. Markers hold no data, so histories
+are compared without them.
 """
 
 import asyncio

@@ -230,7 +230,7 @@ class DataDirectoryLock:
             path.parent.mkdir(parents=True, exist_ok=True)
         locks = []
         try:
-            # Earlier releases lock only the file, which cannot be made in an unwritable parent.
+            # The directory may not exist yet, and the file cannot be made in an unwritable parent.
             if self._data.exists():
                 locks.append(os.open(self._data, os.O_RDONLY))
             if not locks or path.exists() or os.access(path.parent, os.W_OK):

@@ -1,6 +1,6 @@
 """The files in a data directory whose presence the drivers act on.
 
-They move with the data, and agents of other releases read them, so neither a name nor its meaning
+They move with the data, and outlast the release that set them, so neither a name nor its meaning
 may change. The manual's table is generated from the docstrings.
 """
 

@@ -219,7 +219,8 @@ class Replacement:
         """Includes the boot: after a power loss, a file may have new contents and its old time."""
         digest = hashlib.sha256()
         with suppress(FileNotFoundError):
-            digest.update(f"{boot_id()}\n".encode())  # Earlier releases hash the newline too.
+            # The fingerprint that every release has stored includes the newline.
+            digest.update(f"{boot_id()}\n".encode())
         for volume in self._volumes():
             for entry in self._database(volume, EDIT):
                 if "pg_wal" in (entry.name, volume.link):

@@ -15,23 +15,20 @@ from coord.errors import Unavailable
 
 
 @pytest.mark.parametrize(
-    ("of_group", "upgraded_from", "has_lineage", "accepted"),
+    ("of_group", "upgraded_from", "accepted"),
     [
-        pytest.param("mine", "", True, True, id="the same"),
-        pytest.param("", "", True, True, id="the first"),
-        pytest.param("other", "", True, False, id="another"),
-        pytest.param("other", "other", True, True, id="upgraded"),
-        pytest.param("other", "earlier", True, False, id="upgraded from another"),
-        pytest.param("other", "other", False, False, id="nodes that record no upgrade"),
+        pytest.param("mine", "", True, id="the same"),
+        pytest.param("", "", True, id="the first"),
+        pytest.param("other", "", False, id="another"),
+        pytest.param("other", "other", True, id="upgraded"),
+        pytest.param("other", "earlier", False, id="upgraded from another"),
     ],
 )
-def test_other_data_is_accepted_only_as_a_declared_upgrade(
-    of_group, upgraded_from, has_lineage, accepted
-):
+def test_other_data_is_accepted_only_as_a_declared_upgrade(of_group, upgraded_from, accepted):
     context = Mock()
     context.server.control().data = "mine"
     context.server.settings.upgraded_from = upgraded_from
-    problem = check_system_identifier(context, GroupState(of_group, (), has_lineage=has_lineage))
+    problem = check_system_identifier(context, GroupState(of_group, ()))
     assert not problem if accepted else "holds another database" in problem
 
 

@@ -60,7 +60,7 @@ def read_mariadb(table: Table, address: str, directory: Path) -> Mariadb:
     server = find_server("mariadbd", named)
     client = find_program("mariadb-admin", named or None)
     if named and client is None:
-        # Earlier releases took the parent of `programs`, so a subdirectory or sbin may be named.
+        # An agent.toml for the first build of 0.1.0 may name a subdirectory, or sbin.
         parent = Path(named).parent
         client = find_program("mariadb-admin", f"{parent}:{parent / 'bin'}")
     if server is None or client is None:

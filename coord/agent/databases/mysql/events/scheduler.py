@@ -252,7 +252,7 @@ class Events:
         return replace(record, enabled=enabled)
 
     async def _load(self) -> Record:
-        """A copy without a record was created, cloned or adopted, or an older agent has run it."""
+        """A copy without a record was created, cloned or adopted, or last ran under 0.1.0."""
         if self._record is None:
             file = self._server.data / RECORD
             try:

@@ -91,10 +91,9 @@ class Context:
     def unmanaged_source(self, own: ServerState, group_state: GroupState) -> str:
         """Why a replica that was adopted before its source must not be promoted, or "".
 
-        The source may still be writable or ahead. The check is skipped with older nodes, which
-        cannot report an operator's override.
+        The source may still be writable or ahead.
         """
-        if group_state.data or not group_state.has_lineage or own.replica is None:
+        if group_state.data or own.replica is None:
             return ""
         return (
             f"it is a replica of {own.replica.source}, which coord does not manage yet; start the "

@@ -177,7 +177,7 @@ class PrimaryMonitor:
         if record.primary == context.member:
             return {*group_state.promotable, *unlisted}
         if resumed or (strict and group_state.promotable in ((), UNKNOWN_HEIRS)):
-            return set(self._peers)  # Older agents kept no list, and a restore loses it.
+            return set(self._peers)  # The first build stored no list, and a restore loses it.
         names = {
             name
             for name, address in self._peers.items()

@@ -2,22 +2,18 @@
 
 import json
 import logging
-import os
 import re
 from dataclasses import asdict, dataclass, replace
-from pathlib import Path
 from typing import Final
 
 from coord.agent.databases.mysql.config.accounts import account_statements, replication_credentials
 from coord.agent.databases.mysql.config.configuration import (
-    INIT_FILE,
-    PID_FILE,
     SCHEDULER,
     SOCKET,
     Configuration,
     write_private,
 )
-from coord.agent.databases.mysql.config.options import PLUGINS, Options, parse, sql_value
+from coord.agent.databases.mysql.config.options import Options, sql_value
 from coord.agent.databases.mysql.config.settings import Mysql, ServerSettings
 from coord.agent.databases.mysql.server.connections import Connections, error_number, rejected
 from coord.agent.databases.mysql.server.state import is_read_only
@@ -39,9 +35,6 @@ class Applied:
     password: str
     tls: str
     """The TLS settings as one text, only for comparison."""
-    accounts_secured: bool = True
-    """False for a server that an earlier release started, until `apply` has updated its
-    accounts."""
 
 
 class Reloader:
@@ -74,24 +67,10 @@ class Reloader:
 
     def applied(self) -> Applied:
         if self._applied is None:
-            file = self._settings.data / APPLIED
-            self._applied = (
-                Applied(**json.loads(file.read_text())) if file.exists() else self._infer()
-            )
+            stored = json.loads((self._settings.data / APPLIED).read_text())
+            stored.pop("accounts_secured", None)  # The files of releases up to 0.7.0 have it.
+            self._applied = Applied(**stored)
         return self._applied
-
-    def _infer(self) -> Applied:
-        """Infer the settings of a server that an earlier release started."""
-        data = self._settings.data
-        command = Path(f"/proc/{int((data / PID_FILE).read_text())}/cmdline").read_bytes()
-        arguments = os.fsdecode(command).split("\0")[2:-1]
-        builtin = (f"--{PLUGINS}=mysql_clone", f"--{PLUGINS}=semisync_")
-        options = parse(argument for argument in arguments if not argument.startswith(builtin))
-        pattern = r"ALTER USER '(.*)'@'%' IDENTIFIED BY '(.*)'"
-        if not (account := re.search(pattern, (data / INIT_FILE).read_text("utf-8"))):
-            raise ValueError(f"{data / INIT_FILE} names no account")
-        password = re.sub(r"(['\\])\1", r"\1", account[2])
-        return Applied(options, account[1], password, str(False), accounts_secured=False)
 
     def socket(self) -> str:
         return str(self._settings.data / self.applied().options.get("socket", SOCKET))
@@ -106,15 +85,6 @@ class Reloader:
             await self.update_accounts()
             if credentials_changed:
                 await self._end_replication(old)
-        elif not old.accounts_secured:
-            try:
-                await self.update_accounts()
-            except Unavailable as error:
-                if not rejected(error):
-                    raise
-                # Raising would interrupt every cycle of the driver's monitoring.
-                log.error("accounts without a password may remain: %s", error.message)
-                new.accounts_secured = False
         new.options = await self._set_options(old.options, new.options)
         if self._settings.tls:
             mysql = isinstance(self._settings, Mysql)

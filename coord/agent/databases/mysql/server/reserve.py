@@ -88,7 +88,7 @@ class ConnectionReserve:
         self._was_full = int((await self._read(CONNECTED))["Value"]) >= row["total"]
         if not self._was_full:
             self.warning = None
-        # A server that an earlier release has started would refuse the agents too.
+        # A server that a release before 0.5.0 has started would refuse the agents too.
         elif was_full and row["own"] == UNLIMITED:
             write_private(file, "{} {}".format(*running), server.settings)
             await self._replace(running, _with_reserve(running))

@@ -29,8 +29,8 @@ LIMITS: Final = {
 """A standby needs at least the primary's values. In pg_control's order, with built-in defaults."""
 
 DEFAULTS: Final = {
-    # PostgreSQL's defaults too. Older agents wrote them, and a server that one of those started
-    # reports an error at every reload if they disappear from its files.
+    # PostgreSQL's defaults too. A server that was started with them in its files, where every
+    # release has written them, reports an error at every reload if they disappear.
     "wal_level": "replica",
     "hot_standby": "on",
     "max_wal_senders": "16",

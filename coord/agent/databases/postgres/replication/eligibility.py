@@ -21,11 +21,7 @@ from coord.errors import CoordError
 def is_approved_upgrade(server: Server, group_state: GroupState) -> bool:
     """Whether the operator has declared this data the successor of the group's database."""
     control = server.control()
-    approved = (
-        group_state.has_lineage
-        and group_state.data
-        and group_state.data == server.settings.upgraded_from
-    )
+    approved = group_state.data and group_state.data == server.settings.upgraded_from
     return bool(approved and control and control.data != group_state.data)
 
 

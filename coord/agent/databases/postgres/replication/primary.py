@@ -151,7 +151,7 @@ class PrimaryMonitor(Monitor):
         """Records this copy as the primary's. `runs`: it already accepts writes. `complete`: the
         members that have all that it has."""
         context, settings = self._context, self._server.settings
-        if settings.synchronous_quorum and group_state.has_lineage:
+        if settings.synchronous_quorum:
             count = settings.synchronous_quorum
             self._sync = QuorumStandbys(context.identity.id, self._synchronous_mode, count=count)
         if settings.synchronous_regions is SynchronousRegions.OTHER:

@@ -57,7 +57,7 @@ class SyncChoice:
             if one.state == "live" and not (one.nofailover or one.drained or one.slots)
         ]
         usable = [one for one in standbys if not one.unfit]
-        ranked = any(one.preference for one in usable)  # Older nodes do not rank.
+        ranked = any(one.preference for one in usable)  # None is before the first list.
         self._preference = {one.member: one.preference if ranked else 1 for one in usable}
         self._targets = {one.member for one in standbys if one.switchover_target}
 
