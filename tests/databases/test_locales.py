@@ -82,3 +82,39 @@ def test_the_password_file_is_utf_8_in_every_locale(cluster):
     cluster.bootstrap(a, b)
     a.insert(2)
     cluster.wait_for_standby(b, a)
+
+
+@pytest.mark.databases("postgres", "mariadb", matrix=["mysql"])
+def test_the_servers_own_files_may_have_a_comment_in_latin_1(cluster):
+    a, b, word = cluster.a, cluster.b, "Größe".encode("latin-1")
+    first, init, config = (cluster.dir / name for name in ("first.sql", "init.sql", "server.conf"))
+    first.write_bytes(b"-- %s\nCREATE SCHEMA first;\n" % word)
+    if cluster.database == "postgres":
+        config.write_bytes(b"# %s\nwork_mem = 77kB # %s\n" % (word, word))
+        cluster.options.append(f"include={config}")
+        query, expected = "SHOW work_mem", ("77kB",)
+    else:
+        config.write_bytes(b"# %s\n[mysqld]\nback-log = 77 # %s\n" % (word, word))
+        init.write_bytes(b"-- %s\nSET GLOBAL wait_timeout = 777;\n" % word)
+        cluster.settings["config_file"] = config
+        cluster.options.append(f"init-file={init}")
+        query, expected = "SELECT @@back_log, @@GLOBAL.wait_timeout", (77, 777)
+    cluster.settings["first_sql"] = first
+    checked = a.agent("check")
+    assert checked.returncode == 0, checked.stdout + checked.stderr
+    cluster.bootstrap(a, b)
+    for host in (a, b):
+        assert host.sql(query) == [expected]
+        assert ("first",) in host.sql("SELECT schema_name FROM information_schema.schemata")
+
+
+def test_a_clone_command_may_copy_a_comment_in_latin_1(cluster):
+    a, b, comment = cluster.a, cluster.b, "# Größe\n".encode("latin-1")
+    cluster.bootstrap(a)
+    with (a.data / "postgresql.auto.conf").open("ab") as file:
+        file.write(comment)
+    source = "-h {host} -p {port} -U {user}"
+    b.settings["clone_command"] = f"{cluster.bin}/pg_basebackup -c fast {source} -D {{target}}"
+    b.start()
+    cluster.wait_for_standby(b, a)
+    assert comment in (b.data / "postgresql.auto.conf").read_bytes()

@@ -44,7 +44,7 @@ def test_a_group_is_cloned_restored_and_fails_over(make_cluster, tmp_path, monke
     cluster.bootstrap(a, b)
     connections = Connections(load(a.home / "agent.toml", ()).members[0].database)
     unconverted = ("SET character_set_results = latin1", "SELECT 'für' AS error")
-    assert asyncio.run(connections.query(a.address, *unconverted)) == [{"error": "für"}]
+    assert asyncio.run(connections.query(a.address, *unconverted)) == [{"error": "f\ufffdr"}]
     a.sql("SET GLOBAL TRANSACTION READ ONLY")  # A standby could not replicate with it.
     a.insert(3)
     database = service_database(a, "shop")

@@ -85,13 +85,15 @@ def test_events_run_on_the_primary_and_maintenance_costs_no_clone(make_cluster):
     assert clones(a) == 0
 
     # No agent can have seen these on the primary.
+    with b.connect(charset="latin1", database="shop") as client:
+        client.query("ALTER EVENT `café``s` DISABLE")
     b.sql(
         *("USE shop", "ALTER EVENT paused RENAME TO resumed ENABLE"),
         *("SET foreign_key_checks = 0", "ALTER EVENT tick DISABLE"),
     )
     b.crash()
     wait_for(lambda: a.writable() and scheduler(a) == "ON", "events start after the failover", 30)
-    expected |= {"tick": "DISABLED", "resumed": "ENABLED"}
+    expected |= {"tick": "DISABLED", "café`s": "DISABLED", "resumed": "ENABLED"}
     del expected["paused"]
     assert (statuses(a), runs(a, "once")) == (expected, 1)
 

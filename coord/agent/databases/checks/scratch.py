@@ -1,7 +1,6 @@
 """Runs a temporary database server and its tools from a private directory."""
 
 import asyncio
-import locale
 import os
 import shutil
 import signal
@@ -44,7 +43,9 @@ class Scratch:
         """The last lines of the program that was run under this name."""
         with (self.path / f"{name}.out").open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - READ_BYTES))
-            return [" ".join(decode(line).split()) for line in file if line.strip()]
+            return [
+                " ".join(line.decode(errors="replace").split()) for line in file if line.strip()
+            ]
 
     async def run(
         self, argv: Sequence[str], failure: str, environment: Mapping[str, str] | None = None
@@ -105,14 +106,6 @@ def scratch_directory(settings: Database, processes: Processes) -> Iterator[Scra
     finally:
         if path:
             shutil.rmtree(path, ignore_errors=True)
-
-
-def decode(message: bytes) -> str:
-    """A program's message, which is in UTF-8 or in the encoding of the locale."""
-    try:
-        return message.decode()
-    except UnicodeDecodeError:
-        return message.decode(locale.getencoding(), errors="replace")
 
 
 def server_can(settings: Database, access: str, path: Path) -> bool:

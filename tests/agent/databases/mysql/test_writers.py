@@ -39,8 +39,22 @@ DAILY = "ON SCHEDULE EVERY 1 DAY"
 )
 def test_the_effect_of_a_statement_on_an_enabled_event(statement, expected):
     enabled = {("shop", "e"): True}
-    event_statements.apply(enabled, statement, "shop", {"shop"})
+    event_statements.apply(enabled, statement, "shop", {("shop", "e")})
     assert {".".join(name): state for name, state in enabled.items()} == expected
+
+
+@pytest.mark.parametrize("written", ["CAFÉ", "`café`", "büro.café"])
+def test_a_latin_1_statement_changes_the_only_event_that_it_can_mean(written):
+    statement = f"ALTER EVENT {written} DISABLE".encode("latin-1").decode(errors="replace")
+    meant, other = ("büro", "café"), ("büro", "cafe")
+    enabled = {meant: True, other: True}
+    event_statements.apply(enabled, statement, "büro", set(enabled))
+    assert enabled == {meant: False, other: True}
+
+    enabled = {meant: True, ("büro", "cafè"): True}
+    event_statements.apply(enabled, statement, "büro", set(enabled))
+    assert enabled[meant]
+    assert enabled["büro", "cafè"]
 
 
 @pytest.mark.parametrize(

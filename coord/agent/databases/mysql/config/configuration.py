@@ -90,8 +90,9 @@ SMALL_PERFORMANCE_SCHEMA: Final = (
 
 def write_private(path: Path, text: str, settings: ServerSettings) -> Path:
     """Atomically and durably write a file that only the server's user can read."""
-    if not path.exists() or path.read_bytes() != text.encode():
-        write_atomically(path, text.encode(), mode=0o600, owner=settings.owner)
+    content = text.encode(errors="surrogateescape")
+    if not path.exists() or path.read_bytes() != content:
+        write_atomically(path, content, mode=0o600, owner=settings.owner)
     return path
 
 
@@ -253,9 +254,9 @@ class Configuration:
         return options
 
     def init_statements(self) -> str:
-        """The text of the user's own init-file."""
+        """The text of the user's own init-file. Other bytes than UTF-8 are preserved."""
         file = self.given.get("init-file")
-        return (self._data / file).read_text("utf-8") if file else ""
+        return (self._data / file).read_text("utf-8", "surrogateescape") if file else ""
 
     def event_scheduler(self) -> str | None:
         """The value that the server would have after a start without the agent, if it is set."""

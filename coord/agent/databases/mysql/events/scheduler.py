@@ -245,10 +245,10 @@ class Events:
     async def _complete(self, record: Record) -> Record:
         """Return the record with the changes that the binary log has after its position."""
         enabled = dict(record.enabled)
-        if schemas := {event["db"] for event in await self._server.query(self._query)}:
+        if existing := {_name(event) for event in await self._server.query(self._query)}:
             async for entry in binlog.entries(self._server, record.position):
                 if entry.kind == "Query":
-                    statements.apply(enabled, entry.text, entry.schema, schemas)
+                    statements.apply(enabled, entry.text, entry.schema, existing)
         return replace(record, enabled=enabled)
 
     async def _load(self) -> Record:

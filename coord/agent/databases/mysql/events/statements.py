@@ -12,7 +12,8 @@ Name = tuple[str, str]
 
 TOKEN: Final = re.compile(
     r"""/\*M?!\d* | \*/ | /\*.*?\*/ | (?:--\s|\#)[^\n]*
-    | (?P<token> `(?:[^`]|``)*` | '(?:[^'\\]|\\.|'')*' | "(?:[^"\\]|\\.|"")*" | [\w$]+ | \S)""",
+    | (?P<token> `(?:[^`]|``)*` | '(?:[^'\\]|\\.|'')*' | "(?:[^"\\]|\\.|"")*"
+        | [\w$\ufffd]+ | \S)""",
     re.VERBOSE | re.DOTALL,
 )
 """The server runs the contents of a comment that begins with /*!."""
@@ -24,11 +25,13 @@ MAX_TOKENS: Final = 500
 """More than can precede an event's body."""
 
 
-def apply(enabled: dict[Name, bool], statement: str, schema: str, schemas: Collection[str]) -> None:
+def apply(
+    enabled: dict[Name, bool], statement: str, schema: str, existing: Collection[Name]
+) -> None:
     """Change `enabled` as the statement did on the primary.
 
-    `schema`: the statement's default. `schemas`: those that exist, which a statement may spell in
-    upper case if the server ignores the case.
+    `schema`: the statement's default. `existing`: the events that the server has now. A statement
+    may spell their schemas in upper case if the server ignores the case.
     """
     if next(_tokens(statement), "").upper() not in ("CREATE", "ALTER", "DROP"):
         return
@@ -37,11 +40,14 @@ def apply(enabled: dict[Name, bool], statement: str, schema: str, schemas: Colle
     if not (prefix := PREFIX.match(" ".join(words) + " ")):
         return
 
+    schemas = {one for one, _ in existing}
+
     def name_at(index: int) -> tuple[Name, int]:
         own = schema
         if words[index + 1 : index + 2] == ["."]:
             own, index = unquoted(tokens[index]), index + 2
-        return (own if own in schemas else own.lower(), unquoted(tokens[index]).lower()), index + 1
+        name = own if own in schemas else own.lower(), unquoted(tokens[index]).lower()
+        return _meant(name, {*existing, *enabled}), index + 1
 
     name, rest = name_at(prefix[0].count(" "))
     if words[0] == "DROP":
@@ -59,6 +65,19 @@ def apply(enabled: dict[Name, bool], statement: str, schema: str, schemas: Colle
         state = "ENABLE" in clauses
     if state is not None:
         enabled[name] = state
+
+
+def _meant(name: Name, known: Collection[Name]) -> Name:
+    """The only known event that the name can mean, or else the name. The log has a statement in
+    its client's character set, so a name may have U+FFFD for each character beyond ASCII."""
+
+    def in_ascii(one: Name) -> list[bytes]:
+        return [part.lower().encode("ascii", "replace") for part in one]
+
+    if "\ufffd" not in "".join(name):
+        return name
+    matches = [one for one in known if in_ascii(one) == in_ascii(name)]
+    return matches[0] if len(matches) == 1 else name
 
 
 def _clauses(words: list[str]) -> list[str]:

@@ -43,10 +43,7 @@ Row = dict[str, Any]
 def _text(value: bytes) -> str:
     """The servers return some texts unconverted or truncated: other sessions' statements, and the
     errors of replication in the server's language."""
-    try:
-        return value.decode()
-    except UnicodeDecodeError:
-        return value.decode("latin-1")
+    return value.decode(errors="replace")
 
 
 CONVERSIONS: Final[dict[Any, Any]] = {

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -228,11 +229,12 @@ class Cloner:
         restored, own = new / "postgresql.auto.conf", data / "postgresql.auto.conf"
         if not restored.exists():
             return
-        text = restored.read_text().replace(str(new), str(data))
+        text = os.fsdecode(restored.read_bytes()).replace(str(new), str(data))
         files.write(restored, text, self._settings)
         command = [line for line in text.splitlines() if line.startswith("restore_command")][-1:]
         if command and own.exists():
-            lines = [line for line in own.read_text().splitlines() if line not in command]
+            before = os.fsdecode(own.read_bytes())
+            lines = [line for line in before.splitlines() if line not in command]
             files.write(own, "\n".join((*lines, *command, "")), self._settings)
 
 

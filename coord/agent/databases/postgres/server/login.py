@@ -19,7 +19,6 @@ import psycopg
 from psycopg import pq
 from psycopg.conninfo import conninfo_attempts_async, conninfo_to_dict, make_conninfo
 
-from coord.agent.databases.checks.scratch import decode
 from coord.agent.databases.postgres.server.session_settings import after_login
 
 DEFAULT, VERBOSE = 1, 2
@@ -60,7 +59,8 @@ async def _attempt(conninfo: str) -> psycopg.AsyncConnection[Any]:
         status: int = pq.PollingStatus.WRITING
         while status != pq.PollingStatus.OK:
             if status == pq.PollingStatus.FAILED or pgconn.status == pq.ConnStatus.BAD:
-                raise LoginError(decode(pgconn.error_message), used_password=pgconn.used_password)
+                message = pgconn.error_message.decode(errors="replace")
+                raise LoginError(message, used_password=pgconn.used_password)
             await _ready(pgconn.socket, writing=status == pq.PollingStatus.WRITING)
             # It reads certificates, and psycopg's method would hold the GIL meanwhile.
             status = _libpq().PQconnectPoll(ctypes.c_void_p(pgconn.pgconn_ptr))
@@ -89,7 +89,7 @@ async def execute(pgconn: pq.abc.PGconn, command: str) -> None:
         if result is None or result.status == pq.ExecStatus.COPY_BOTH:
             return
         if result.status == pq.ExecStatus.FATAL_ERROR:
-            raise LoginError(decode(result.error_message))
+            raise LoginError(result.error_message.decode(errors="replace"))
 
 
 async def _ready(socket: int, *, writing: bool) -> None:
