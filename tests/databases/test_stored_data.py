@@ -1,13 +1,21 @@
 """What the nodes and agents of each release have stored opens after a full stop."""
 
+import asyncio
 import json
+import subprocess
+import sys
 
 import pytest
 
 from coord.agent import known_nodes
+from coord.agent.member.session import SESSION_FILE
 from coord.agent.witness import pending, registry
+from coord.api.v1 import member_pb2
+from coord.client.member.registration import Registration
+from coord.client.transport.binding import ClusterBinding
 from coord.client.transport.directory import NodeDirectory
 from coord.core.levels import FAILSAFE_LEVEL
+from coord.system import SystemRandomSource
 from tests.support.releases.recordings import PREVIOUS, RELEASES
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
@@ -15,6 +23,13 @@ from tools.harness.servers import GROUP
 pytestmark = [pytest.mark.slow, pytest.mark.databases("postgres", "mariadb", matrix=["mysql"])]
 
 FIRST = RELEASES[0]
+KEEP_REPORTS = RELEASES[2:]
+WITNESSED = f"""
+import asyncio, sys
+from coord.client.witness import register
+
+assert asyncio.run(register(sys.argv[1], "{GROUP}", "witnessed"))
+"""
 
 
 def agents_first(cluster, hosts):
@@ -24,14 +39,16 @@ def agents_first(cluster, hosts):
 
 
 def nodes_first(cluster, hosts):
-    """The sessions stay open, so the agents keep their exit reports and proofs of a stop."""
+    """No node accepts the exit of a witnessed process, or the proof of the primary's stop."""
     cluster.stop_coordinator()
     for host in hosts:
+        socket = host.home / "state/agent.sock"
+        subprocess.run([sys.executable, "-c", WITNESSED, socket], check=True)
         host.stop()
 
 
 def crash(cluster, hosts):
-    """The state directories keep the registrations and the failsafe promises."""
+    """The state directories keep the witness's registrations and the sessions' tokens."""
     cluster.crash(*hosts)
     cluster.stop_coordinator()
 
@@ -49,25 +66,34 @@ CASES = [
 ]
 
 
-def check_state_directory(host, release):
+def check_state_directory(host, release, stop):
     """The agent would start without a file that it cannot read, so its readers are called here."""
     state = host.home / "state"
-    assert len(pending.read(state)) == len(list(state.glob("exits/*.json")))
+    if stop is nodes_first and release in KEEP_REPORTS:
+        assert "witnessed" in [one.member for one in pending.read(state)]
     if release is FIRST:  # It stored no nodes, and its registrations may be another host's.
         assert registry.read(state) == []
-        return
-    wards = json.loads((state / registry.FILE).read_text())["wards"]
-    assert [one.secret for one in registry.read(state)] == [one["secret"] for one in wards]
-    nodes = NodeDirectory(host.cluster.endpoints)
-    known_nodes.restore(state, nodes)
-    assert nodes.cluster_id
+    else:
+        if stop is crash:
+            assert [one.member for one in registry.read(state)] == [host.name]
+        nodes = NodeDirectory(host.cluster.endpoints)
+        known_nodes.restore(state, nodes)
+        assert nodes.cluster_id
+
+    file, request = state / SESSION_FILE, member_pb2.Open(group=GROUP, member=host.name)
+    stored = json.loads(file.read_text()) if file.exists() else {}
+    session = Registration(request, SystemRandomSource(), file, ClusterBinding(()))
+    asyncio.run(session.load())
+    assert request.resume_token or stop is not crash
+    assert request.resume_token.hex() == stored.get("resume_token", "")
+    assert session.promise_ms == stored.get("promise_ms", 0)
+    assert list(session.stopped_certificates) == stored.get("stopped_certificates", [])
 
 
 @pytest.mark.any_version
 @pytest.mark.parametrize(("release", "stop"), CASES)
 def test_a_group_starts_with_all_rows_and_without_a_clone(make_cluster, release, stop):
     release.require_working_agent()
-    # With this limit, the test times out unless the stored failsafe state is understood.
     failsafe = {"failsafe": "1h"} if release.level >= FAILSAFE_LEVEL else {}
     cluster = make_cluster(node=False, **failsafe)
     hosts = cluster.a, cluster.b
@@ -82,7 +108,7 @@ def test_a_group_starts_with_all_rows_and_without_a_clone(make_cluster, release,
     database = cluster.record().data
     stop(cluster, hosts)
     for host in hosts:
-        check_state_directory(host, release)
+        check_state_directory(host, release, stop)
 
     del cluster.env["PYTHONPATH"]
     cluster.start_coordinator()
