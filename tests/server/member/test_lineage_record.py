@@ -177,7 +177,7 @@ async def test_a_late_write_cannot_move_the_record_back(serving, tmp_path):
         assert group.stored == before
 
 
-async def test_an_older_agent_and_a_restore_clear_the_record(serving, tmp_path):
+async def test_a_list_without_lineage_and_a_restore_clear_the_record(serving, tmp_path):
     async with serving() as env:
         group = await Group(env, tmp_path).start()
         assert group.stored.lineage
