@@ -251,9 +251,7 @@ class _MultiplexedStream:
                 self._heartbeats[heartbeat.session_id] = heartbeat
                 changed = heartbeat.not_serving != member_stream.not_serving
                 member_stream.not_serving = heartbeat.not_serving
-                # With older nodes, a lock is acquired only when this one is acknowledged.
-                acquiring = self._connection._is_kept and heartbeat.sequence == 1
-                urgent = urgent or changed or acquiring or bool(heartbeat.taken)
+                urgent = urgent or changed or bool(heartbeat.taken)
             if urgent or not self._connection._batch_window_s or len(self.member_streams) == 1:
                 self._flush_unless_backlogged()
             elif self._timer is None:

@@ -38,7 +38,6 @@ class InMemoryCoordinator:
                 "lease": LEASE,
                 "heartbeat": LEASE / 3,
                 "lock": bool(request.lock),
-                "has_min_hold": request.HasField("min_hold"),
             }
         )
 

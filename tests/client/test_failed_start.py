@@ -161,7 +161,7 @@ async def test_a_start_that_is_cancelled_as_each_message_is_sent_or_received(
 
 
 async def test_a_timeout_before_opened_arrives(cluster, create, monkeypatch):
-    """The fake nodes are of an older release: they answer the withdrawal like any Open."""
+    """The fake nodes answer the withdrawal like any Open."""
     send_opened = cluster._send_opened
 
     def answer_only_withdrawals(stream, session):

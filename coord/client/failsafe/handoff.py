@@ -37,7 +37,7 @@ class FailsafeHandoff:
 
     def to_json(self) -> dict[str, Any]:
         data = asdict(self, dict_factory=_with_hex)
-        # Release 0.2.0 refuses these keys. The next roles have them again.
+        # The format has no such keys. The next roles have them again.
         del data["view"]["earlier_names"], data["view"]["stopped_certificates"]
         return data
 

@@ -50,7 +50,7 @@ class SessionHandoff:
 
     def to_json(self) -> dict[str, Any]:
         data = asdict(replace(self, failsafe=None))
-        del data["failsafe"]  # Releases without failsafe mode refuse the key.
+        del data["failsafe"]  # `from_json` expects no key in place of a null.
         return data | ({"failsafe": self.failsafe.to_json()} if self.failsafe else {})
 
     @classmethod
@@ -108,8 +108,7 @@ class HandoffTracker(LeaseTracker):
         if handoff.terms:
             self._deadline = self._until_ms
             self._terms.update(handoff.terms)
-            # All of them: an earlier release confirms a term before its program serves.
-            self._begin(self._terms)
+            self._begin(self._terms)  # Confirming a term twice does no harm.
             self.authority = Authority(self._until_ms, self._terms)
         if (saved := handoff.failsafe) is not None:
             self.endpoint = saved.endpoint

@@ -20,7 +20,7 @@ class Notices:
         self.paused, self.restart_notice = paused, restart
 
     def set_timeout_factor(self, factor: float) -> None:
-        """An older node sends 0."""
+        """A node that is not slow sends 0."""
         self.timeout_factor = max(1.0, factor)
 
     def report_restart(self, status: RestartStatus) -> None:

@@ -290,7 +290,7 @@ class LeaseTracker:
         self.serving.set_awaits_start(awaits_start)
 
     def set_timeouts(self, release_timeout_ms: int | None, factor: float) -> None:
-        """From the roles. Those of an older node have no release timeout."""
+        """From the roles. They have no release timeout once the group is gone."""
         if release_timeout_ms is not None:
             self.release_timeout_ms = release_timeout_ms
         self.notices.set_timeout_factor(factor)

@@ -6,7 +6,7 @@ session survives an outage, `tracker.py` postpones those. Otherwise a new member
 and the old one's `on_demote` returns when the new one has it. So some member's rules always apply.
 
 The new member takes over only if nobody else can have worked under the slot in between: either the
-node says so (`Roles.previous_term`), or every term since is accounted for, as older nodes can show.
+node says so (`Roles.previous_term`), or every term since is accounted for.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ log = sdk_logger("coord.client")
 RETRY_S = 0.5
 """The mean time between two attempts, and between two checks during a minimum hold."""
 GRANT_MS = 1_000
-"""How long a member that does not wait is given for its grant. Older nodes do not refuse it."""
+"""How long a member that does not wait is given for its grant."""
 RETAKING = "retaking: "
 """Marks a retaking session."""
 

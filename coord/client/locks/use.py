@@ -26,7 +26,7 @@ from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.holding import Holding
 from coord.client.locks.jobs import AwaitedJobs
-from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
+from coord.client.locks.opening import note_acquired, request_lock
 from coord.client.locks.tracker import LockTracker
 from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
@@ -38,9 +38,8 @@ from coord.system.logqueue import sdk_logger
 
 log = sdk_logger("coord.client")
 
-UNEXPLAINED_MS = 1_000
-"""Older nodes do not refuse a lock. If their roles cannot show whether a grant will follow, it is
-awaited this long."""
+GRANT_MS = 1_000
+"""The least wait for a grant that the nodes have made, but that the member has not accepted yet."""
 SUSPECT_MS = 5_000
 """A wait that may be a deadlock is logged after this time."""
 LEAVE_MS = 1_000
@@ -313,7 +312,6 @@ class LockUse:
         await self._join(member)
         runner, holders = member._require_runner(), []
         runner.on_slow_close = self._release_in_background
-        check_min_hold(member)
         until, enclosing = runner.changes.until, enclosing_holders()
 
         def granted() -> bool:
@@ -326,6 +324,9 @@ class LockUse:
                 raise self._timeout_error(outer[0])
             return bool(member.terms())
 
+        def answered() -> bool:
+            return self._tracker.notices.paused is not None and member.lease_left_ms() > 0
+
         timeout_ms = 0 if request.nested else request.timeout_ms
         if timeout_ms is None and request.inside_holder and not await until(granted, SUSPECT_MS):
             log.warning(
@@ -335,14 +336,14 @@ class LockUse:
             )
         if not await until(granted, None if timeout_ms is None else left_ms(timeout_ms)):
             # However short the timeout, the nodes get the time to grant a free lock.
-            await self._await_answer(member, runner, left_ms(request.open_timeout_ms))
+            await until(answered, left_ms(request.open_timeout_ms))
         if not granted() and member.lease_left_ms():
             holders = [owner.member for owner in runner.owners.values()]
             if timeout_ms or not holders:  # The roles of a member that has waited may be old.
                 with suppress(CoordError):
                     holders = list((await connection.holders(request.group)).values())
             if member.member in holders:
-                await until(granted, max(UNEXPLAINED_MS, left_ms(request.open_timeout_ms)))
+                await until(granted, max(GRANT_MS, left_ms(request.open_timeout_ms)))
         while not (terms := member.terms()) and timeout_ms is None:
             await until(granted)
         for slot, term in terms.items():
@@ -361,22 +362,6 @@ class LockUse:
                 raise
             raise self._timeout_error(refusal.facts["holder"], refusal.message) from None
 
-    async def _await_answer(self, member: Member, runner: SessionRunner, timeout_ms: int) -> None:
-        """Returns when the member has a slot, or is not going to get one soon."""
-        tracker, until = self._tracker, runner.changes.until
-
-        def decided() -> bool:
-            others = [one for one in runner.owners.values() if one.member != member.member]
-            full = 0 < runner.listed_slots <= len(others)
-            return bool(member.terms()) or tracker.is_lock or full
-
-        def answered() -> bool:
-            return tracker.notices.paused is not None and member.lease_left_ms() > 0
-
-        if await until(answered, timeout_ms):
-            explained = runner.listed_slots and not tracker.notices.paused
-            await until(decided, timeout_ms if explained else UNEXPLAINED_MS)
-
     def _silence_error(self) -> Unavailable:
         cause = (self._member and self._member.connection().cause) or "no answer"
         return Unavailable(
@@ -388,12 +373,13 @@ class LockUse:
     def _missing_error(self) -> NotFound:
         group = self.request.group
         if self.request.create:
-            return not_created(group)
-        return NotFound(
-            f"there is no group '{group}' for the lock: pass create=True, or create it once with "
-            f"`coordctl group create {shlex.quote(group)}`",
-            group=group,
-        )
+            text = f"the group of the lock '{group}' is being deleted: try again"
+        else:
+            text = (
+                f"there is no group '{group}' for the lock: pass create=True, or create it once "
+                f"with `coordctl group create {shlex.quote(group)}`"
+            )
+        return NotFound(text, group=group)
 
     def _timeout_error(self, holder: str, refusal: str = "") -> LockTimeout:
         request = self.request

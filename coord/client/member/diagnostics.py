@@ -1,8 +1,7 @@
 """Decides which heartbeats carry the member's diagnostics.
 
 Only the leader keeps them, in memory. An acknowledgement shows that the leader of that Raft term
-has received the heartbeat, so they are sent until then, and again to each new leader. They are also
-sent again through another node or stream, because a node of an earlier release drops them.
+has received the heartbeat, so they are sent until then, and again to each new leader.
 """
 
 from coord.api.v1 import member_pb2, types_pb2
@@ -15,15 +14,15 @@ class DiagnosticsSender:
         self._diagnostics: types_pb2.Diagnostics | None = None
         self._warning: StatusWarning | None = None
         self._session = b""
-        self._route = ("", 0)
-        """The node and the Raft term of the last acknowledgement."""
+        self._raft_term = 0
+        """That of the last acknowledgement."""
         self._first: int | None = None
         """From this sequence number on, every heartbeat has carried them."""
         self._delivered = False
 
     def set(self, diagnostics: types_pb2.Diagnostics) -> None:
         self._diagnostics = diagnostics
-        self.send_again()
+        self._send_again()
 
     def set_warning(self, warning: StatusWarning | None) -> None:
         """The SDK's own, beside those of `set`."""
@@ -31,7 +30,7 @@ class DiagnosticsSender:
             self._warning = warning
             self.set(self._diagnostics or types_pb2.Diagnostics())
 
-    def send_again(self) -> None:
+    def _send_again(self) -> None:
         self._first, self._delivered = None, False
 
     def add_to(self, beat: member_pb2.Beat) -> None:
@@ -39,7 +38,7 @@ class DiagnosticsSender:
             return
         if beat.session_id != self._session:
             self._session = beat.session_id
-            self.send_again()
+            self._send_again()
         if not self._delivered:
             beat.diagnostics.CopyFrom(self._diagnostics)
             if self._warning:
@@ -51,8 +50,8 @@ class DiagnosticsSender:
     def acked(self, ack: member_pb2.Ack, header: types_pb2.ResponseHeader) -> None:
         if ack.session_id != self._session:
             return
-        if (route := (header.node, header.raft_term)) != self._route:
-            self._route = route
-            self.send_again()
+        if header.raft_term != self._raft_term:
+            self._raft_term = header.raft_term
+            self._send_again()
         elif self._first is not None and ack.sequence >= self._first:
             self._delivered = True

@@ -76,8 +76,6 @@ class Joiner:
         """Whether there has been a session."""
         self.group_is_missing = False
         """The nodes have said so since the last session opened."""
-        self.has_min_hold = False
-        """The nodes have recorded the minimum hold that a lock asked for."""
         self.requested_ms: MemberMs | None = None
         """When the first request began. None after a second one, because Opened does not say which
         request it answers."""
@@ -212,7 +210,6 @@ class Joiner:
 
     def handle_opened(self, opened: member_pb2.Opened) -> None:
         self._registration.opened(opened.resume_token)
-        self.has_min_hold = opened.has_min_hold
         self.has_joined, self._timeouts, self._reopen_ms = True, 0, REOPEN_MS
         self._unanswered = self.group_is_missing = False
         self._logged_error = ""

@@ -1,7 +1,6 @@
 """Tells the nodes why a member lost a slot, for `coordctl history`. Nothing depends on the result.
 
-It uses the unary Heartbeat call, because the session may have ended, and nodes of earlier releases
-ignore a field that they do not know.
+It uses the unary Heartbeat call, because the session may have ended.
 """
 
 import _thread

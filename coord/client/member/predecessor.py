@@ -5,7 +5,6 @@ longer than one lease: a node that restarts counts every lease from the start. S
 shows that the process is alive. It appears as a drop in `silent_for` under one leader.
 """
 
-import re
 from dataclasses import dataclass
 
 from coord.api.v1 import discovery_pb2
@@ -49,20 +48,13 @@ async def observe(pool: ChannelPool, group: str, member: str) -> Observation | N
     return None
 
 
-def _lease_ms_of(refusal: AlreadyExists) -> int:
-    if "lease_ms" in refusal.facts:
-        return int(refusal.facts["lease_ms"])
-    named = re.search(r"lease of (\d+) ms", refusal.message)  # Older nodes send only the text.
-    return int(named[1]) if named else 0
-
-
 class Predecessor:
     """Does no I/O. Times are in ms on the member's clock."""
 
     def __init__(self, now: int, refusal: AlreadyExists, timeout_ms: int) -> None:
         """A process that keeps renewing is given one lease to exit, or `timeout_ms` if that is
         shorter."""
-        self._lease_ms = _lease_ms_of(refusal) or UNKNOWN_LEASE_MS
+        self._lease_ms = int(refusal.facts.get("lease_ms", 0)) or UNKNOWN_LEASE_MS
         self._timeout_ms = timeout_ms
         self._since_ms = now
         self._last: Observation | None = None

@@ -98,7 +98,7 @@ class Registration:
 
     def withdraw(self) -> None:
         """From now on, the request asks for the end of its session. If it opens one first, that
-        gets no slot, even from a node of an older release."""
+        gets no slot."""
         self._open_request = member_pb2.Open.FromString(self._open_request.SerializeToString())
         self._open_request.withdrawn = self._open_request.nofailover = True
 

@@ -157,8 +157,6 @@ class SessionRunner:
         )
         self._report = member_pb2.Beat()
         self.diagnostics = DiagnosticsSender()
-        self._reporting_session = b""
-        """A session for which the nodes have recorded that the member reports serving."""
         self.owners: dict[int, Primary] = {}
         self.previous_terms: dict[int, int] = {}
         """The latest `Roles.previous_term`, by the term that it precedes."""
@@ -207,10 +205,6 @@ class SessionRunner:
     @property
     def group_is_missing(self) -> bool:
         return self._joiner.group_is_missing
-
-    @property
-    def has_min_hold(self) -> bool:
-        return self._joiner.has_min_hold
 
     @property
     def release_timeout_ms(self) -> int:
@@ -487,7 +481,6 @@ class SessionRunner:
         message.session_id = action.session
         message.sequence = action.sequence
         message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
-        message.reports_serving = action.session != self._reporting_session
         message.not_serving = self.serving.why_not(message.detail)
         message.detail = self.serving.qualify(message.detail)
         self.diagnostics.set_warning(self._pauses.check_clock())
@@ -623,8 +616,6 @@ class SessionRunner:
         if self.tracker.has_ended(opened.session_id):
             return  # A repeat from another stream. It does not answer the pending request.
         self._joiner.handle_opened(opened)
-        if opened.reports_serving:
-            self._reporting_session = opened.session_id
         self._run_actions(
             self.tracker.opened(
                 self._now(),
@@ -642,7 +633,6 @@ class SessionRunner:
         """Resends unanswered requests on a new stream."""
         self._joiner.send_pending_open()
         self._releases.send_pending_close()
-        self.diagnostics.send_again()
         if self.tracker.session is not None:
             self._run_actions(self.tracker.stream_lost(self._now()))
 

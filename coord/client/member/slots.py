@@ -5,7 +5,6 @@ that a slot is missing, and a linearizable read confirms it. Slot 0 always exist
 """
 
 import asyncio
-import re
 from asyncio.tasks import create_task, sleep
 from numbers import Integral
 
@@ -40,7 +39,7 @@ class SlotCount:
         self._pool = pool
         self._changes = changes
         self.reported = 0
-        """0 before the first roles. An older node does not report it for a large group."""
+        """0 before the first roles."""
         self.reads = 0
         """How many reads have begun."""
         self.confirmed = (0, 0)
@@ -50,9 +49,8 @@ class SlotCount:
         self._closed = False
 
     def follow_roles(self, roles: member_pb2.Roles) -> None:
-        count = roles.slot_count or len(roles.slots) or self.reported or 1
-        if count != self.reported:
-            self.reported, self._may_warn = count, bool(roles.slot_count)
+        if roles.slot_count not in (0, self.reported):  # 0: the group is gone.
+            self.reported, self._may_warn = roles.slot_count, True
             self._changes.notify()
 
     def error(self, slot: object, count: int) -> NotFound:
@@ -89,8 +87,8 @@ class SlotCount:
         self._changes.notify()
 
     async def _read(self) -> int:
-        """A node that is asked for a slot beyond the last gives their number, an older one only
-        in its message. Any other answer rules out no slot."""
+        """A node that is asked for a slot beyond the last gives their number. Any other answer
+        rules out no slot."""
         pool = self._pool
         request = discovery_pb2.GetPrimaryRequest(
             group=self._group, slot=UINT32_MAX, consistency=discovery_pb2.CONSISTENCY_LINEARIZABLE
@@ -114,8 +112,6 @@ class SlotCount:
             except CoordError as error:
                 if "slots" in error.facts:
                     return int(error.facts["slots"])
-                if last := re.search(r"has slots 0 to (\d+)", error.message):
-                    return int(last[1]) + 1
             return UINT32_MAX + 1
 
 

@@ -55,7 +55,7 @@ class Withdrawal:
         self._changes = changes
         self._endpoint = endpoint
         self.request_timeout_ms = 0
-        """As the roles last said. 0: the group has no routers, or the node is older."""
+        """As the roles last said. 0: the group has no routers."""
         self.close_sessions: Callable[[], Awaitable[None]] | None = None
         """Closes a database's sessions as their transactions end."""
         self._request = member_pb2.WithdrawRequest()
@@ -154,7 +154,7 @@ class Withdrawal:
                     self._answered_ms = self._now()
             except (Unavailable, OutcomeUnknown, TooMuch):
                 pass  # The nodes may be electing a leader.
-            except CoordError:  # For example, the leader is of an earlier release.
+            except CoordError:  # A refusal, which waiting would not change.
                 self._answer.drained = True
             self._changes.notify()
             await sleep(REPEAT_MS / 1000)

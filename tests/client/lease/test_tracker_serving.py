@@ -73,7 +73,7 @@ def test_the_next_agent_reports_an_inherited_term_only_when_the_program_serves()
     first.serving.awaits_start = True
     first.acked(0, S1, sequence(open_session(first, 0)))
     first.roles(0, S1, 10, {0: 7})
-    assert published[-1].unconfirmed == ((0, 7),)  # An agent of an earlier release confirms it.
+    assert published[-1].unconfirmed == ((0, 7),)
     second = HandoffTracker(published.append, published[-1], 2970)
     second.serving.awaits_start = True
     assert taken(second.resume(100)) == [()]

@@ -17,9 +17,9 @@ class Member:
         self.sender.add_to(beat)
         return beat.HasField("diagnostics")
 
-    def ack(self, sequence=None, node="n1", raft_term=1):
+    def ack(self, sequence=None, raft_term=1):
         ack = Ack(session_id=self.session, sequence=sequence or self.sequence)
-        self.sender.acked(ack, ResponseHeader(node=node, raft_term=raft_term))
+        self.sender.acked(ack, ResponseHeader(raft_term=raft_term))
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def member():
     """Its diagnostics have been delivered."""
     member = Member()
     member.sender.set(Diagnostics())
-    for _ in range(2):  # The first acknowledgement only tells the node and the Raft term.
+    for _ in range(2):  # The first acknowledgement only tells the Raft term.
         assert member.carries()
         member.ack()
     assert not member.carries()
@@ -50,11 +50,10 @@ def test_the_acknowledgement_of_an_earlier_heartbeat_does_not_deliver_a_change(m
     assert not member.carries()
 
 
-@pytest.mark.parametrize("route", [{"node": "n2"}, {"raft_term": 2}])
-def test_they_are_sent_again_to_another_leader_or_node(member, route):
-    member.ack(**route)
+def test_they_are_sent_again_to_another_leader(member):
+    member.ack(raft_term=2)
     assert member.carries()
-    member.ack(**route)
+    member.ack(raft_term=2)
     assert not member.carries()
 
 

@@ -6,10 +6,9 @@ from coord.errors import AlreadyExists
 REFUSAL = AlreadyExists("member 'a' is live elsewhere", lease_ms=6000)
 
 
-def test_the_text_names_the_lease_only_if_the_node_sends_no_value():
-    text = "member 'a' is live elsewhere; wait until its lease of 6000 ms has run out"
-    assert Predecessor(0, AlreadyExists(text), 30_000).retry_ms == 500
-    assert Predecessor(0, AlreadyExists(text, lease_ms=2400), 30_000).retry_ms == 200
+def test_the_attempts_follow_the_lease_that_the_node_names():
+    assert Predecessor(0, REFUSAL, 30_000).retry_ms == 500
+    assert Predecessor(0, AlreadyExists("no session yet", lease_ms=0), 30_000).retry_ms == 100
 
 
 def test_the_holder_has_one_lease_or_the_open_timeout_to_exit():

@@ -25,7 +25,7 @@ SESSIONS = member_pb2.WithdrawResponse(drained=True, close_sessions=True)
         pytest.param(
             Unavailable("no leader"), 60_000, 5_000, "not answered", id="the nodes are gone"
         ),
-        pytest.param(InvalidArgument("unknown method"), 60_000, 0, "", id="the leader is older"),
+        pytest.param(InvalidArgument("refused"), 60_000, 0, "", id="the leader refuses"),
     ],
 )
 async def test_the_wait_ends(answer, lease_ms, end_ms, warning, monkeypatch, caplog):

@@ -59,7 +59,7 @@ class FakeCluster:
         self.heartbeat_ms = heartbeat_ms
         self.slots = slots
         self.release_timeout_ms: int | None = None
-        """None: not sent, as by the nodes of earlier releases."""
+        """None: not sent, so members use the default."""
         self.vacated_s: list[float] = []
         """When slots became free for a successor, by `time.monotonic`."""
         self.index = 1
@@ -230,6 +230,7 @@ class FakeCluster:
             roles = member_pb2.Roles(
                 session_id=session.id, index=self.index, owned=owned, slots=self.slots_to_proto()
             )
+            roles.slot_count = self.slots
             if self.release_timeout_ms is not None:
                 roles.release_timeout.CopyFrom(duration(self.release_timeout_ms))
             self.streams[session.id].send(roles=roles)
