@@ -6,6 +6,7 @@ in `facts["field"]`.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 from google.protobuf.duration_pb2 import Duration
@@ -26,6 +27,7 @@ from coord.core.ids import (
 )
 from coord.core.locks import MIN_HOLD_MAX_MS
 from coord.core.serving import slot_state, state_detail, successor_state
+from coord.core.settings import Settings
 from coord.core.slo import summarize_delays
 from coord.core.spec import GROUP_SETTINGS, LEASE_MIN_MS, Setting, SettingKind
 from coord.core.state import (
@@ -57,6 +59,8 @@ NUMBER_MAX: Final = (1 << 63) - 1
 """The largest number that the stored formats hold."""
 DETAILED_SLOTS_MAX: Final = 16
 """In a larger group each owner's `state_detail` is given once, or the message could be 20 MB."""
+LOCK_LEASE_MS: Final = 15_000
+"""The least default lease of a temporary lock. With it, a holder outlasts an outage of 5 s."""
 
 
 # ---- times ----
@@ -164,6 +168,15 @@ def opening_from_proto(request: member_pb2.Open, session: SessionId) -> Opening:
         lease_ms=lease_ms,
         min_hold_ms=0 if request.withdrawn else min_hold_ms,
     )
+
+
+def with_lock_lease(opening: Opening, settings: Settings) -> Opening:
+    """Fills in the lease of a lock with `create` that names none. The node that proposes the Open
+    does that, so that applying it gives the same state in every release."""
+    if not (opening.lock and opening.create) or opening.lease_ms:
+        return opening
+    lease_ms = min(max(LOCK_LEASE_MS, settings.lease_default_ms), settings.lease_max_ms)
+    return replace(opening, lease_ms=lease_ms)
 
 
 def spec_from_proto(message: types_pb2.GroupSpec) -> GroupSpec:

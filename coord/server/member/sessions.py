@@ -62,7 +62,7 @@ from coord.server.member.repeated_opens import (
 )
 from coord.server.member.shared_ids import SharedIds
 from coord.server.rpc.auth import current_caller
-from coord.wire.api import NUMBER_MAX, opening_from_proto
+from coord.wire.api import NUMBER_MAX, opening_from_proto, with_lock_lease
 
 RELEASE_TIMEOUT_MS: Final = 30_000
 """Long enough to outlast an election, so that the slot moves as soon as there is a leader."""
@@ -126,10 +126,11 @@ class SessionCommands:
 
     async def _open(self, request: member_pb2.Open, timeout_ms: int) -> Session | SessionId:
         current_caller().check_group(request.group)
-        opening = replace(
+        requested = replace(
             opening_from_proto(request, SessionId(self._rng.token(SESSION_ID_BYTES))),
             identity=current_caller().identity,
         )
+        opening = with_lock_lease(requested, self._coordinator.state.settings)
         request_id = request.request_id or self._rng.token(16).hex()
         command = Open(
             request_id=request_prefix(opening) + request_id,
@@ -153,6 +154,11 @@ class SessionCommands:
         except TooMuch as refusal:
             if opening.create and settles_request(refusal):
                 refusal.facts["group"] = opening.group
+            raise
+        except InvalidArgument:
+            if opening != with_lock_lease(requested, self._coordinator.state.settings):
+                # This node was behind. The refusal is stored, so the client needs a new request id.
+                raise SessionLost("the default lease has changed; open again") from None
             raise
         except Conflict as refusal:
             raise with_holder(refusal, self._coordinator.state, opening) from None
