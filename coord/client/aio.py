@@ -64,11 +64,13 @@ class Member:
     - `on_promote`: start the work. Callers are sent to the member when this has returned, or,
       unless `run_while_primary` waits for it, after 10 s. If it raises, the member steps down.
     - `on_demote`: the member is no longer primary; stop the work. The slot moves when this returns
-      or raises, so keep it short. A running `on_promote` coroutine is cancelled first.
+      or raises, so keep it short. A running `on_promote` coroutine is cancelled first. Without a
+      renewal, it is called `stop_margin_ms` before the lease ends. If the lease is renewed after
+      all, `on_promote` follows with the same term.
     - `on_at_risk`: the lease ends soon unless a heartbeat is acknowledged.
 
-    Code that has not stopped within the group's `release_timeout` ends the process with status 70.
-    docs/how-to/sdk-stopping.md says when that happens, and which threads and processes count.
+    Code that has not stopped when the lease ends, or within the group's `release_timeout`, ends the
+    process with status 70. docs/how-to/sdk-stopping.md says which threads and processes count.
     """
 
     def __init__(
@@ -88,6 +90,7 @@ class Member:
         on_promote: Callback | None = None,
         on_demote: Callback | None = None,
         on_at_risk: Callback | None = None,
+        stop_margin_ms: int | None = None,
         drillable: bool = False,
         witness: str = "",
         state_file: str | Path | None = None,
@@ -117,6 +120,10 @@ class Member:
           `nofailover` is promoted only if an operator names it.
         - In an active-active group, a member's share of the slots is proportional to its `weight`,
           but at most `capacity` slots, unless that is 0.
+        - `stop_margin_ms` is how long before the lease ends the callbacks and the work are told to
+          stop: by default a quarter of the lease, and at most half. With 0, the member is primary
+          until the lease ends. Its code then has the group's `release_timeout` to stop, and can
+          work beside the next primary.
         - `open_timeout_ms` is how long `start` waits for a node to answer.
         - With `join_in_background`, `start` does not wait for the cluster. The member is a standby
           until it has joined, and keeps trying through outages and refusals (see `connection`).
@@ -150,6 +157,15 @@ class Member:
         for name, callback in callbacks.items():
             if callback is not None:
                 check_callback(name, callback, "grant")
+        if stop_margin_ms is not None and not stop_margin_ms >= 0:
+            raise InvalidArgument(
+                f"stop_margin_ms must be 0 or more, or None for a quarter of the lease, not "
+                f"{stop_margin_ms}"
+            )
+        if stop_margin_ms is None and _tracker is not None:
+            stop_margin_ms = 0  # The tracker's owner, such as the agent, times its own stop.
+        self._stop_margin_ms = None if stop_margin_ms is None else int(stop_margin_ms)
+        self._awaits_at_risk = False
         self.group = group
         self.member = member
         self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
@@ -182,7 +198,6 @@ class Member:
         """An error ended the `with` block, so a successor should not wait for routers."""
         self._pool_factory = self._create_pool
         """Creates the member's connections. `SharedConnection` replaces it."""
-        self._incarnation_prefix = ""
         self._open_request = member_pb2.Open(
             group=group,
             member=member,
@@ -214,8 +229,9 @@ class Member:
 
     def is_primary(self, slot: int = 0) -> bool:
         """Whether this process owns the slot right now. Each call compares the clock with the
-        lease's deadline, without asking a node. Always false in a forked child, and for a slot
-        that the group does not have. Thread-safe."""
+        lease's deadline, without asking a node. It turns false earlier if the slot has code to
+        stop: at the stop margin with `on_promote` or `on_demote`, and otherwise at half of it.
+        Always false in a forked child, and for a slot that the group lacks. Thread-safe."""
         return self.term(slot) is not None
 
     def term(self, slot: int = 0) -> int | None:
@@ -308,9 +324,10 @@ class Member:
 
         The work starts after `on_promote` has returned. On demotion it is cancelled, and the slot
         is released only after it has ended, with the jobs, tasks, threads and processes that it has
-        started. It is also cancelled `stop_margin_ms` before the lease ends (by default a quarter
-        of the lease), and started again if the lease is renewed after all. Cleanup that outlasts
-        the lease is cancelled too. Pass blocking code to `coord.run_blocking`.
+        started. It is also cancelled `stop_margin_ms` before the lease ends, and started again if
+        the lease is renewed after all. The default is the member's margin, or a quarter of the
+        lease if that is 0. Just before the lease ends, its cleanup is cancelled too, and then the
+        process exits. Pass blocking code to `coord.run_blocking`.
 
         If the work raises, the member logs that and steps down, as for `on_promote`. If it returns,
         the member stays primary. In both cases it starts again at the next promotion.
@@ -338,7 +355,7 @@ class Member:
         self._loop.check()
         if (runner := self._runner) is None or runner.ownership.inherited:
             return
-        if runner.ownership.term(slot) is not None:
+        if runner.ownership.held_term(slot) is not None:
             await runner.step_down(slot)
         elif runner.ownership.lease_ms and not runner.leaving:
             await runner.slots.require(slot)
@@ -454,7 +471,7 @@ class Member:
 
     async def _join(self) -> None:
         # A description of the process, unrelated to a node's or a failsafe incarnation.
-        self._open_request.incarnation = self._incarnation_prefix + self._describe_process()
+        self._open_request.incarnation = self._describe_process()
         if self._witness:
             self._open_request.witness = await register(self._witness, self.group, self.member)
         on_promote, on_demote, on_at_risk = self._callbacks
@@ -471,6 +488,8 @@ class Member:
             on_promote=on_promote,
             on_demote=on_demote,
             on_at_risk=on_at_risk,
+            awaits_at_risk=self._awaits_at_risk,
+            stop_margin_ms=self._stop_margin_ms,
             tracker=self._tracker or LeaseTracker(UNCONFIRMED_MAX),
             end_stuck_callbacks=self._end_stuck_callbacks,
             track_work=self._track_work,

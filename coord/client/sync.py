@@ -50,6 +50,7 @@ class MemberOptions(TypedDict, total=False):
     capacity: int
     nofailover: bool
     labels: Mapping[str, str] | None
+    stop_margin_ms: int | None
     drillable: bool
     witness: str
     state_file: str | Path | None
@@ -107,23 +108,15 @@ class Member:
     ) -> None:
         self._callback_thread = CallbackThread(f"coord-{member}-callbacks")
         self._at_risk_thread = CallbackThread(f"coord-{member}-at-risk")
-        demote = _in_thread(self._callback_thread, "on_demote", on_demote)
-
-        async def demote_and_wait_for_at_risk(grant: Grant) -> None:
-            try:
-                if demote is not None:
-                    await demote(grant)
-            finally:
-                await self._at_risk_thread.call(lambda: None)
-
         self._member = aio.Member(
             group,
             member,
             on_promote=_in_thread(self._callback_thread, "on_promote", on_promote),
-            on_demote=demote if on_at_risk is None else demote_and_wait_for_at_risk,
+            on_demote=_in_thread(self._callback_thread, "on_demote", on_demote),
             on_at_risk=_in_thread(self._at_risk_thread, "on_at_risk", on_at_risk),
             **options,
         )
+        self._member._awaits_at_risk = True
         self.group = group
         self.member = member
         self._calls = LoopCalls("member")
@@ -187,10 +180,10 @@ class Member:
         when the member is closed.
 
         `stop` is set where `coord.Member.run_while_primary` cancels: on demotion, and
-        `stop_margin_ms` before the lease ends. The work must then return. A switchover or `close`
-        waits for that, and for the jobs, threads and processes that the work has started. If it
-        raises, the member logs that and steps down. In the main thread, SystemExit and
-        KeyboardInterrupt reach the caller instead.
+        `stop_margin_ms` before the lease ends. The work must then return, or the process exits
+        before the lease ends. A switchover or `close` waits for that, and for the jobs, threads and
+        processes that the work has started. If it raises, the member logs that and steps down. In
+        the main thread, SystemExit and KeyboardInterrupt reach the caller instead.
 
         With `hang_timeout_ms`, the work must call `still_working` at least that often. Otherwise
         the member logs where it hangs, sets `stop` and steps down.

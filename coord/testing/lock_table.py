@@ -6,7 +6,6 @@ from collections import defaultdict
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.locks.connections import KeptConnection, Target
-from coord.client.records import Grant
 from coord.client.transport.stream import StreamFactory
 from coord.core.ids import SessionId
 from coord.errors import Conflict, InvalidArgument, reason_of
@@ -123,9 +122,6 @@ class LockConnection(KeptConnection):
 
     def _attach(self, member: Member) -> StreamFactory:
         return InMemoryPool(LockSession(self._table, self._name), member._clock, member._rng)
-
-    async def check_unused(self, grant: Grant) -> int:
-        return 0  # No session expires here.
 
     async def holders(self, group: str) -> dict[int, str]:
         holder = self._table.locks[self._name].holder_id

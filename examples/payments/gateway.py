@@ -148,6 +148,7 @@ def main() -> None:
         join_in_background=True,  # While the nodes are down, it still starts and answers 503.
         on_promote=promoted,
         on_demote=lambda grant: print_event("demoted", grant),
+        stop_margin_ms=0,  # The ledger checks terms, so the gateway may use its whole lease.
         # After a restart it resumes its session instead of waiting for the old lease to expire.
         state_file=args.ledger.with_name(f"{args.name}.session"),
     ) as member:

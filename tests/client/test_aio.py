@@ -209,7 +209,7 @@ async def test_a_partitioned_primary_steps_down_and_rejoins() -> None:
             node.unresponsive = True
         await until(lambda: len(recorder.events) == 2)
         assert not member.is_primary()
-        assert "lease ran out" in recorder.why
+        assert "the lease is ending" in recorder.why
         assert warned
         await until(lambda: not cluster.sessions)  # the coordinator has noticed, too
         for node in cluster.nodes:

@@ -25,6 +25,17 @@ PAGE = "".join((GUIDES / name).read_text() for name in ("sdk.md", "sdk-framework
 RECIPES = dict(re.findall(r"^```python\n# (\S+)\n(.*?)^```", PAGE, re.M | re.S))
 WORKING = "working in term"
 DEMO_APP = "wsgiref.simple_server:demo_app"
+OUTAGE_S = 5
+LONG_JOB = """
+import os, sys, time
+
+def job(text):
+    print(text, file=sys.__stderr__)
+    while not os.path.exists("outage"):
+        time.sleep(0.05)
+    time.sleep(16)
+    print("outlasted its first lease", file=sys.__stderr__)
+"""
 DJANGO_SETTINGS = """
 DEBUG = True
 SECRET_KEY = "test"
@@ -69,6 +80,10 @@ def programs(cluster, client, tmp_path):
 @pytest.fixture
 def django_project(programs, monkeypatch):
     """Completes mysite/background.py and mysite/wsgi.py."""
+    complete_django(programs, monkeypatch)
+
+
+def complete_django(programs, monkeypatch):
     for name, source in {"__init__": "", "settings": DJANGO_SETTINGS, "urls": DJANGO_URLS}.items():
         (programs.folder / f"mysite/{name}.py").write_text(source)
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "mysite.settings")
@@ -241,26 +256,64 @@ def test_apscheduler_hands_over_after_its_job_and_catches_up(programs, client):
     assert "Traceback" not in first.output() + second.terminate()
 
 
-@pytest.mark.parametrize("option", ["--pool=prefork", "--pool=threads", "--max-tasks-per-child=1"])
-def test_celery(programs, option):
-    """tasks.py"""
+def start_celery(programs, option, *, tasks):
     (programs.folder / "broker").mkdir()
     (programs.folder / "celeryconfig.py").write_text(
         'broker_transport_options = {"data_folder_in": "broker", "data_folder_out": "broker"}\n'
     )
     settings = {"CELERY_BROKER_URL": "filesystem://", "CELERY_CONFIG_MODULE": "celeryconfig"}
-    send = "import tasks\nfor _ in range(4): tasks.settle.delay()"
+    send = f"import tasks\nfor _ in range({tasks}): tasks.settle.delay()"
     programs.start("-c", send, **settings).finish()
-    worker = programs.start(
+    return programs.start(
         *("-m", "celery", "-A", "tasks", "worker", "--concurrency=2", "--loglevel=INFO", option),
         **settings,
     )
+
+
+@pytest.mark.parametrize("option", ["--pool=prefork", "--pool=threads", "--max-tasks-per-child=1"])
+def test_celery(programs, option):
+    """tasks.py"""
+    worker = start_celery(programs, option, tasks=4)
     worker.expect("succeeded", 4)
     # With this broker, Celery 5.7's shutdown can hang after it has replaced a child, also without
     # coord. The child is killed when the thread that forked it ends, and may hold the queue's lock.
     output = worker.terminate() if option.startswith("--pool") else worker.output()
     assert len(set(re.findall(rf"{WORKING} (\d+)", output))) == 4
     assert "Traceback" not in output
+
+
+def test_the_recipes_survive_an_outage_in_the_middle_of_a_job(tmp_path, monkeypatch):
+    leases = dict(re.findall(r"^coordctl group create (\w+) --lease (\w+)$", PAGE, re.M))
+    leases |= dict.fromkeys(("web", "site"), leases["payments"])
+    # Each recipe gets a group of its own, and a job that ignores `stop`.
+    groups = {"gunicorn.conf.py": "web", "mysite/background.py": "site", "jobs.py": "payments"}
+    settings = "".join(f'[[group]]\nname = "{name}"\nlease = "{leases[name]}"\n' for name in leases)
+    (tmp_path / "mysite").mkdir()
+    for name, source in RECIPES.items():
+        source = source.replace('"payments"', f'"{groups.get(name)}"')
+        (tmp_path / name).write_text(source.replace("print(f", "__import__('long').job(f"))
+    with (
+        coord.testing.Cluster(nodes=1, groups=[], settings=settings) as cluster,
+        Programs(tmp_path, cluster.endpoints) as programs,
+    ):
+        (tmp_path / "long.py").write_text(LONG_JOB)
+        complete_django(programs, monkeypatch)
+        servers = [
+            start_gunicorn(programs, "gunicorn.conf.py", 0, DEMO_APP),
+            start_gunicorn(programs, "mysite/gunicorn_hooks.py", 0, "mysite.wsgi"),
+            programs.start("jobs.py", "a", JOBS_DATABASE_URL="sqlite:///jobs.db"),
+            start_celery(programs, "--pool=threads", tasks=1),
+        ]
+        for server in servers:
+            server.expect(WORKING)
+        node = cluster._local.nodes["n1"].process
+        node.send_signal(signal.SIGSTOP)
+        (tmp_path / "outage").touch()
+        time.sleep(OUTAGE_S)
+        node.send_signal(signal.SIGCONT)
+        for server in servers:
+            server.expect("outlasted its first lease")
+            assert "status 70" not in server.output()
 
 
 def test_the_testing_helpers(programs):

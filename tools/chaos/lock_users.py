@@ -23,6 +23,8 @@ GROUP_CONFIG = f'[[group]]\nname = "{QUEUED}"\nlease = "1s"\n'
 HOLD_MAX_S = {QUEUED: 2.0, TEMPORARY: 0.5}
 """The first exceeds the lease, so that leases run out during uses."""
 PAUSE_MAX_S = 3.0
+TEMPORARY_LEASE_MS = 3_000
+"""Shorter than the default, so that it too runs out during faults."""
 
 
 class LockResult(NamedTuple):
@@ -54,8 +56,10 @@ def check(directory: Path) -> LockResult:
 
 def use_once(lock: str, claims: ClaimsFile) -> None:
     """Ignore `grant.stop`, so that the claim lasts for as long as the SDK allows."""
-    temporary = lock == TEMPORARY
-    with coord.sync.lock(lock, create=temporary, timeout_ms=0 if temporary else None) as grant:
+    taking = coord.sync.lock(lock)
+    if lock == TEMPORARY:
+        taking = coord.sync.lock(lock, create=True, timeout_ms=0, lease_ms=TEMPORARY_LEASE_MS)
+    with taking as grant:
         until_ns = time.monotonic_ns() + random.uniform(0, HOLD_MAX_S[lock]) * 1e9
         while (now_ns := time.monotonic_ns()) < until_ns and grant.is_held():
             claims.update(grant.term, now_ns)

@@ -96,7 +96,7 @@ async def cancel_locks() -> None:
 def main() -> None:
     # The SDK ends stuck work with an exec, and exits later. The kit sees that as the end of stdout.
     os.set_inheritable(1, False)
-    print("supports locks node-list", flush=True)
+    print("supports exit-by-deadline locks node-list", flush=True)
     match env.get("CONFORMANCE_LOCK"):
         case "wait" | "no-wait":
             repeat(use_lock, threading.Event())

@@ -42,6 +42,7 @@ LEASE_ELECTIONS = 5
 With the default timeouts it is 2 s."""
 AGENT_LEASE_ELECTIONS = 7.5
 """The same under an agent, which stops its program up to a quarter of the lease early: 3 s."""
+SLOW_WORK_SHARE = 0.5
 MINORITY_SHARE = 0.5
 """The fraction of runs with three nodes and such a lease that end with trouble in a minority. Those
 with five nodes all do."""
@@ -60,8 +61,8 @@ class GroupOptions:
     """Some of their uses ask for this minimum hold."""
     temporary: bool = False
     """The group is not in the configuration, so those uses create it."""
-    long_blocks: bool = False
-    """Some uses outlast their lease, and take the lock again."""
+    slow_work: bool = False
+    """Its members without an agent have a stop margin, and code that may outlast it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -240,6 +241,14 @@ def _restricted(plan: GroupOptions, time_scale: float, rng: SimRandomSource) -> 
     return replace(plan, spec=spec, synchronous=single and rng.happens(0.3))
 
 
+def maybe_use_slow_work(options: Options, rng: SimRandomSource) -> Options:
+    """Not in runs whose checks count an exit as a lost primary."""
+    is_strict = options.brief_outages or options.workload or options.minority_leases
+    if is_strict or options.rollback or not rng.happens(SLOW_WORK_SHARE):
+        return options
+    return replace(options, groups=tuple(replace(one, slow_work=True) for one in options.groups))
+
+
 def use_locks(options: Options, rng: SimRandomSource) -> Options:
     """Keeps the groups' settings and the faults. Most groups get no member of a service."""
     groups = tuple(
@@ -261,7 +270,7 @@ def use_locks(options: Options, rng: SimRandomSource) -> Options:
 
 def _with_lock_options(plan: GroupOptions, options: Options, rng: SimRandomSource) -> GroupOptions:
     plan = replace(plan, min_hold_ms=int(rng.one_of([0, 700]) * options.time_scale))
-    plan = replace(plan, long_blocks=rng.child(f"blocks of {plan.name}").happens(0.5))
+    plan = replace(plan, slow_work=rng.child(f"blocks of {plan.name}").happens(0.5))
     if rng.happens(0.6) or plan.spec.failsafe_ms:
         return plan
     spec = GroupSpec(lease_ms=options.settings.lease_default_ms)

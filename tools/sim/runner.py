@@ -8,7 +8,6 @@ from coord.config.load import DRIFT_MAX_PPM
 from coord.core.ids import GroupName
 from coord.node.leader.leadership import LeaderPhase
 from tools.sim.checks.clocks import check_clocks
-from tools.sim.checks.lock_blocks import check_kept_slots
 from tools.sim.checks.minority import MinorityPhase
 from tools.sim.checks.outage import check_outage
 from tools.sim.checks.overload import OVERLOADS
@@ -50,6 +49,7 @@ from tools.sim.options import (
     maybe_restrict_failover,
     maybe_trouble_minority,
     maybe_use_failsafe,
+    maybe_use_slow_work,
     node_names,
     use_locks,
     without_members,
@@ -124,7 +124,8 @@ def ordinary_options(seed: str) -> Options:
     options = maybe_use_failsafe(options, root.child("failsafe"), tuple(EXTRA_FAILSAFE_FAULTS))
     if not options.brief_outages and root.child("rollback").happens(ROLLBACK_SHARE):
         options = replace(options, rollback=True)
-    return maybe_trouble_minority(options, root.child("minority"))
+    options = maybe_trouble_minority(options, root.child("minority"))
+    return maybe_use_slow_work(options, root.child("work"))
 
 
 def minority_options(seed: str) -> Options:
@@ -270,9 +271,7 @@ class Simulation:
                 member = self.add_member(f"{plan.name}{number + 1}", plan.name)
                 member.takes_locks = number >= plan.members - plan.locks
                 member.creates_lock, member.min_hold_ms = plan.temporary, plan.min_hold_ms
-                member.long_blocks = plan.long_blocks
-                if plan.long_blocks:
-                    member.after_running = partial(check_kept_slots, self.checker, member)
+                member.slow_work = plan.slow_work
         self._workload = Workload(self, root.child("workload")) if self.options.workload else None
 
     def add_member(self, name: str, group: GroupName, host: str = "") -> SimMember:

@@ -52,8 +52,11 @@ class Call(Scope):
 
     def describe(self, *, active_only: bool) -> list[str]:
         """Names what has not ended. `active_only` leaves out waiting coroutines. For any thread."""
-        runs = (self._calling or is_executing(self.task)) if active_only else not self.done
-        started = self.active() if active_only else self.running()
+        if active_only:
+            in_thread = bool(self.threads) and not self.done
+            runs, started = self._calling or is_executing(self.task) or in_thread, self.active()
+        else:
+            runs, started = not self.done, self.running()
         return ([self.name] if runs else []) + [f"{item} of {self.name}" for item in started]
 
     def start(self, function: Callable[[], object], on_done: Callable[[], None]) -> None:
@@ -113,14 +116,23 @@ class Call(Scope):
 
 @dataclass(slots=True, eq=False)
 class Activity:
-    """The calls under one grant. The release waits for them, and for what they have started."""
+    """The calls from a promotion until they have stopped, with all that they have started."""
 
     grant: Grant
+    margin_ms: int
+    """How long before the lease ends it is told to stop."""
     calls: tuple[Call, ...] = ()
     ready: bool = False
     """on_promote has returned."""
-    demoted: bool = False
+    is_stopping: bool = False
+    """It was told to stop, by a suspension or a demotion."""
     on_demote_called: bool = False
+    at_risk: Call | None = None
+    """An on_at_risk that the release waits for. It is no work, so it may outlast the lease."""
+
+    @property
+    def is_warning(self) -> bool:
+        return self.at_risk is not None and not self.at_risk.done
 
 
 def current_call() -> Call | None:

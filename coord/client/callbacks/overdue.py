@@ -2,15 +2,13 @@
 
 1. Code that still runs a release timeout after its demotion is cancelled again. If that does not
    stop it within CANCEL_TIMEOUT_MS, the process ends.
-2. If the lease was valid at the demotion, the process ends at the latest when an eighth of the
-   lease is left, because the successor can start as soon as the lease has ended.
-3. The same bound applies while the event loop is blocked or closed and the code works, because then
-   nothing tells the code to stop. `blocked_loop.py` renews the lease for a release timeout first.
+2. Code that was told to stop, and still runs just before the lease ends, is cancelled again. Then
+   the process ends, because the successor can start. `exit_time.py` has the times.
+3. The same holds for code that works while the event loop is blocked or closed, so that nothing
+   tells it to stop. `blocked_loop.py` renews the lease for a release timeout first.
 
-If the lease has run out for lack of acknowledgements, only rule 1 applies. Code that checks
-`is_primary`, or that on_demote stops, learns of the loss only at that moment. An earlier bound
-would end all such processes in every outage, when usually no successor can start. If the session
-turns out to have survived, rule 2 applies from then on. For a lock, see `locks/tracker.py`.
+With a stop margin of 0, code may learn of a lost lease only when that has ended. Rule 2 then
+applies only if the lease was valid at the demotion, or if the session turns out to have survived.
 """
 
 import asyncio
@@ -20,7 +18,7 @@ from contextlib import suppress
 from itertools import takewhile
 
 from coord.client.callbacks.calls import Activity
-from coord.client.callbacks.loop_probe import LoopProbe
+from coord.client.callbacks.exit_time import ExitTime, lead_ms, reaction_ms
 from coord.client.callbacks.processes import Process
 from coord.client.callbacks.stacks import thread_stack
 from coord.client.callbacks.watchdog import CHECK_MS, EXIT_STATUS, end_process, hurry, watchdog
@@ -32,12 +30,13 @@ from coord.system.logqueue import sdk_logger
 log = sdk_logger("coord.client.callbacks")
 
 CANCEL_TIMEOUT_MS = 1_000
-REACTION_MS = 300
-"""The least time that rules 2 and 3 leave the code, also when the process resumes from a pause."""
+BLOCKED_MS = 300
+"""With a stop margin of 0, rule 3 applies once the event loop has been blocked for this long."""
 IDLE_MS = 500
 """The longest time between two checks. The member's clock may jump."""
 LOG_MS = 200
-"""How long the exit waits for the log once the lease has ended."""
+"""How long an exit under rule 1 waits for the log once the lease has ended."""
+LOG_MIN_MS = 30
 NAMES_MAX = 5
 
 
@@ -51,11 +50,13 @@ class OverdueCheck:
         release_timeout_ms: Callable[[], int],
         *,
         enabled: bool,
+        blocked_ms: Callable[[], int],
         describe_stall: Callable[[], tuple[str, str]],
         report_exit: Callable[[Grant, str], threading.Event],
     ) -> None:
-        """`now` reads the member's clock. For the last two, see `StallMonitor.describe_ongoing` and
-        `LossReporter.report_before_exit`."""
+        """`now` reads the member's clock. For the last three, see `LatenessMeter.blocked_ms`,
+        `StallMonitor.describe_ongoing` and `LossReporter.report_before_exit`."""
+        self._blocked_ms = blocked_ms
         self._describe_stall = describe_stall
         self._report_exit = report_exit
         self._ownership = ownership
@@ -65,46 +66,59 @@ class OverdueCheck:
         self._loop = asyncio.get_running_loop()
         self._thread = threading.get_ident()
         self._working: dict[Activity, None] = {}
-        self._stopping: dict[Activity, MemberMs] = {}
-        """With the time of the demotion, oldest first."""
+        self._told: dict[Activity, None] = {}
+        """Those that were told to stop, by a suspension or a demotion. None of them is working."""
+        self._demoted: dict[Activity, MemberMs] = {}
+        """Those of `_told` whose term has ended, with the time of that, oldest first."""
+        self._revoked: dict[Activity, MemberMs] = {}
+        """Those of `_demoted` whose slot no renewal keeps, with their deadline, earliest first."""
+        self._margins: frozenset[int] = frozenset()
+        """The stop margins of all activities since there was none."""
+        self._interrupted: set[Activity] = set()
+        """Those of `_told` whose waits for the nodes fail (`node_waits.py`)."""
         self._cancelled: set[Activity] = set()
+        """Those of `_told` that were cancelled again."""
         self._lease_lost = False
+        """The lease had run out at the last demotion, and has not been renewed since."""
         self._closed = False
         self._overdue_ms = 0
         """How long rule 1 has applied without any demotion ending."""
-        self._exposed_ms = 0
-        """How long rule 2 has applied without a break in the second half of the lease."""
-        self._probe = LoopProbe.of(self._loop)
+        self._exit_time = ExitTime()
 
     def started(self, activity: Activity) -> None:
-        if activity in self._cancelled:
+        if activity in self._interrupted:
             activity.calls[-1].overdue = True
-        if self._enabled and not activity.demoted:
-            self._working[activity] = None
-            watchdog.watch(self)
+        if self._enabled and not activity.is_stopping:
+            self._watch(activity, self._working)
 
-    def demoted(self, activity: Activity) -> None:
+    def told_to_stop(self, activity: Activity) -> None:
+        if self._enabled:
+            self._watch(activity, self._told)
+            self._working.pop(activity, None)
+
+    def demoted(self, activity: Activity, *, is_revoked: bool) -> None:
         if self._enabled:
             self._lease_lost = self._ownership.left_ms() == 0
-            self._stopping[activity] = self._now()
-            self._working.pop(activity, None)
-            watchdog.watch(self)
+            self._demoted[activity] = self._now()
+            if is_revoked:
+                self._revoked[activity] = self._ownership.ends_ms()
+            self.told_to_stop(activity)
 
     def stopped(self, activity: Activity) -> None:
-        self._stopping.pop(activity, None)
-        self._cancelled.discard(activity)
-        for call in activity.calls:
-            call.overdue = False
+        self._told.pop(activity, None)
+        self._demoted.pop(activity, None)
+        self._revoked.pop(activity, None)
+        self._give_time([activity])
         self._overdue_ms = 0  # Others may only have been waiting for the thread that they share.
-        if not self._working and not self._stopping:
-            self._exposed_ms = 0
+        if not self._working and not self._told:
+            self._margins = frozenset()
             watchdog.forget(self)
 
     def close(self) -> None:
         self._closed = True
 
     def processes(self) -> list[Process]:
-        activities = self._working | self._stopping
+        activities = self._working | self._told
         return [
             process
             for activity in activities
@@ -114,88 +128,121 @@ class OverdueCheck:
 
     def check(self, elapsed_ms: int) -> int | None:
         """See `watchdog.Watched`."""
-        if (self._closed or self._loop.is_closed()) and not self._describe(
-            self._working | self._stopping
-        ):
+        is_closed = self._closed or self._loop.is_closed()
+        if is_closed and not self._describe(self._working | self._told):
             return None
-        stopping = self._stopping.copy()
-        self._check_release_timeout(stopping, elapsed_ms)
-        wait_ms = self._ownership.left_ms() - self._ownership.lease_ms // 2
-        if wait_ms > 0:
-            self._exposed_ms, self._lease_lost = 0, False
-        else:
-            self._check_stopping(stopping, elapsed_ms)
-            wait_ms = self._check_loop()
-        return CHECK_MS if stopping else max(CHECK_MS, min(wait_ms, IDLE_MS))
+        self._check_release_timeout(elapsed_ms)
+        wait_ms = self._check_lease()
+        return CHECK_MS if self._demoted else max(CHECK_MS, min(wait_ms, IDLE_MS))
 
-    def _check_release_timeout(self, stopping: dict[Activity, MemberMs], elapsed_ms: int) -> None:
-        timeout_ms = self._release_timeout_ms()
+    def _watch(self, activity: Activity, activities: dict[Activity, None]) -> None:
+        self._margins |= {activity.margin_ms}
+        activities[activity] = None
+        watchdog.watch(self)
+
+    def _check_release_timeout(self, elapsed_ms: int) -> None:
+        """Rule 1."""
+        timeout_ms, demoted = self._release_timeout_ms(), self._demoted.copy()
         due = self._now() - timeout_ms
-        overdue = list(takewhile(lambda activity: stopping[activity] <= due, stopping))
-        if not overdue or self._ownership.stop_counts_from() > due:
+        overdue = list(takewhile(lambda activity: demoted[activity] <= due, demoted))
+        if not overdue:
             self._overdue_ms = 0
             return
         self._cancel_again(overdue)
         self._overdue_ms += elapsed_ms
-        if self._overdue_ms >= CANCEL_TIMEOUT_MS and (names := self._describe(overdue)):
+        if self._overdue_ms < CANCEL_TIMEOUT_MS:
+            return
+        warning = next((one.at_risk.name for one in overdue if one.at_risk and one.is_warning), "")
+        if names := self._describe(overdue) or warning:
             what = f"did not stop within the release timeout of {timeout_ms} ms"
-            self._end(f"{names} {what}", overdue[0], f"its work {what}")
+            log_ms = self._ownership.left_ms() // 3 or LOG_MS
+            self._end(f"{names} {what}", overdue[0], f"its work {what}", log_ms)
 
-    def _check_stopping(self, stopping: dict[Activity, MemberMs], elapsed_ms: int) -> None:
-        """Rule 2."""
-        if stopping and self._ownership.may_keep_slot:
-            self._lease_lost = True
-        if not stopping or self._lease_lost:
-            self._exposed_ms = 0
-            return
-        self._exposed_ms += elapsed_ms
-        left_ms, lease_ms = self._ownership.left_ms(), self._ownership.lease_ms
-        if left_ms <= lease_ms // 4 and self._exposed_ms >= REACTION_MS // 2:
-            self._cancel_again(stopping)
-        if left_ms > lease_ms // 8 or self._exposed_ms < REACTION_MS:
-            return
-        if names := self._describe(stopping):
+    def _check_lease(self) -> int:
+        """Rules 2 and 3. Returns how soon they can apply."""
+        if not (margins := self._margins):
+            return 0
+        has_margin = 0 not in margins
+        margin_ms = min(margins) if has_margin else self._ownership.lease_ms // 4
+        now = self._now()
+        ends_ms = next(iter(self._revoked.copy().values()), self._ownership.ends_ms())
+        exit_ms = self._exit_time.check(now, ends_ms, margin_ms, max(margin_ms, *margins))
+        if ends_ms - now > margin_ms:
+            self._lease_lost = False
+            if suspended := self._interrupted.copy() - self._demoted.copy().keys():
+                self._call_in_loop(self._give_time, suspended)
+            return ends_ms - now - margin_ms
+        told = self._told.copy() if has_margin or not self._lease_lost else {}
+        self._interrupt_waits(told)
+        if now >= exit_ms - reaction_ms(margin_ms):
+            self._cancel_again(told)
+        if now < ends_ms - lead_ms(margin_ms) - reaction_ms(margin_ms) // 2 and now < exit_ms:
+            return 0
+        working = self._working.copy() if has_margin or self._blocked_ms() >= BLOCKED_MS else {}
+        active = self._describe(working, active_only=True)
+        log_ms = max(LOG_MIN_MS, (ends_ms - now) // 2)
+        if not told and not active:
+            self._exit_time.count_as_paused()
+        elif now >= exit_ms and (names := self._describe(told)):
             what = "did not stop, and the lease is ending"
-            self._end(f"{names} {what}", next(iter(stopping)), f"its work {what}")
+            remedy = "Make its steps shorter than the stop margin, or raise the lease"
+            reason = f"{names} {what}. {remedy}"
+            self._end(reason, next(iter(told)), f"its work {what}", log_ms)
+        elif now >= exit_ms and active:
+            self._end_blocked(active, next(iter(working)), log_ms)
+        return 0
 
-    def _check_loop(self) -> int:
-        """Rule 3. Returns how soon it can apply. A loop that is only busy still cancels work."""
-        wait_ms = max(
-            self._ownership.left_ms() - self._ownership.lease_ms // 8,
-            REACTION_MS - self._probe.blocked_ms(2 * IDLE_MS),
+    def _end_blocked(self, names: str, activity: Activity, log_ms: int) -> None:
+        hurry()
+        log.error("the event loop's thread is at:\n%s", thread_stack(self._thread))
+        stall, remedy = self._describe_stall()
+        reason = (
+            f"the event loop is blocked or closed, so the lease is ending while {names} runs: "
+            f"{stall}. While the nodes answer, a block may last for the group's release "
+            f"timeout of {self._release_timeout_ms()} ms. {remedy}"
         )
-        if wait_ms > 0:
-            return wait_ms
-        working = self._working.copy()
-        if names := self._describe(working, active_only=True):
-            hurry()
-            log.error("the event loop's thread is at:\n%s", thread_stack(self._thread))
-            stall, remedy = self._describe_stall()
-            self._end(
-                f"the event loop is blocked or closed, so the lease is ending while {names} runs: "
-                f"{stall}. While the nodes answer, a block may last for the group's release "
-                f"timeout of {self._release_timeout_ms()} ms. {remedy}",
-                next(iter(working)),
-                stall,
-            )
-        return REACTION_MS // 2
+        self._end(reason, activity, stall, log_ms)
+
+    def _interrupt_waits(self, activities: Iterable[Activity]) -> None:
+        for activity in activities:
+            if activity not in self._interrupted and activity in self._told:
+                self._interrupted.add(activity)
+                self._call_in_loop(self._mark_overdue, activity)
+
+    def _mark_overdue(self, activity: Activity) -> None:
+        if activity not in self._told:  # It has stopped meanwhile.
+            self._give_time([activity])
+            return
+        for call in activity.calls:
+            call.overdue = not call.done or bool(call.running())
+
+    def _give_time(self, activities: Iterable[Activity]) -> None:
+        """They have stopped, or their lease has been renewed."""
+        for activity in activities:
+            self._interrupted.discard(activity)
+            self._cancelled.discard(activity)
+            for call in activity.calls:
+                call.overdue = False
 
     def _cancel_again(self, activities: Iterable[Activity]) -> None:
+        self._interrupt_waits(activities)
         for activity in activities:
-            if activity not in self._cancelled and activity in self._stopping:
+            if activity not in self._cancelled and activity in self._told:
                 self._cancelled.add(activity)
                 self._call_in_loop(self._cancel, activity)
 
     def _cancel(self, activity: Activity) -> None:
+        if activity not in self._told:
+            self._give_time([activity])
+            return
         if names := self._describe([activity]):
             log.error("%s has not stopped in time", names)
         # A cancelled on_demote would end without having stopped the work. That is accepted only if
-        # the successor may have started anyway.
-        if self._lease_lost or not activity.on_demote_called:
+        # the successor may have started anyway, and the margin of 0 says that this is expected.
+        if not activity.on_demote_called or (self._lease_lost and not activity.margin_ms):
             for call in activity.calls:
                 call.cancel(again=True)
         for call in activity.calls:
-            call.overdue = not call.done or bool(call.running())
             call.stop(again=True)
 
     def _call_in_loop(self, function: Callable[..., object], *args: object) -> None:
@@ -213,11 +260,7 @@ class OverdueCheck:
                 return f"{', '.join(names[:NAMES_MAX])} and more"
         return " and ".join(names)
 
-    def _end(self, reason: str, activity: Activity, summary: str) -> None:
+    def _end(self, reason: str, activity: Activity, summary: str, log_ms: int) -> None:
         """`summary` is for the history."""
         summary = f"{summary}, so it exits with status {EXIT_STATUS}"
-        end_process(
-            reason,
-            self._ownership.left_ms() // 3 or LOG_MS,
-            lambda: self._report_exit(activity.grant, summary),
-        )
+        end_process(reason, log_ms, lambda: self._report_exit(activity.grant, summary))

@@ -57,7 +57,7 @@ class Scope:
         self.loop, self.package, self.is_work = loop, package, is_work
         self.cancel_requested = self.stopping = False
         self.overdue = False
-        """Whether its time to stop is over, so the process will end."""
+        """Whether it must stop without waiting for the nodes, or the process will end."""
         self.demotion: Scope | None = None
         """The call that stands for an ending block in its lock's member."""
         self.may_interrupt = True
@@ -68,6 +68,9 @@ class Scope:
         """The other threads that run code for it now, each with its Thread or its job's Future."""
         self.notices: dict[str, str] = {}
         """What `stop` has logged, by origin."""
+        self.helpers: list[Item] | None = None
+        """If not None, the threads and processes of an on_promote, which on_demote has to stop.
+        Nothing waits for them."""
         self._items: dict[object, Item] = {}
         self._prune_above = PRUNE_ABOVE
 
@@ -83,7 +86,7 @@ class Scope:
             self._prune_above = PRUNE_ABOVE + 2 * len(self._prune())
 
     def add_process(self, process: Process, origin: str) -> None:
-        self.add(Item(process, f"process {process.pid}", origin, lambda: not process.is_running()))
+        self.add(process_item(process, origin))
 
     def awaiting(self, command: Command, is_pipe: bool) -> AbstractContextManager[None]:
         """Encloses a wait for the command, or for one of its pipes."""
@@ -119,7 +122,14 @@ class Scope:
 
     def active(self) -> list[Item]:
         """What works at this instant, even if the event loop is blocked or closed."""
-        return [item for item in self._prune() if not item.task or is_executing(item.task)]
+        items = [item for item in self._prune() if not item.task or is_executing(item.task)]
+        return items + self._live_helpers()
+
+    def add_helper(self, item: Item) -> None:
+        self.helpers = [*self._live_helpers(), item]
+
+    def _live_helpers(self) -> list[Item]:
+        return [item for item in self.helpers or () if not item.has_ended()]
 
     def processes(self) -> list[Process]:
         return [item.started for item in self._prune() if isinstance(item.started, Process)]
@@ -162,6 +172,10 @@ class Scope:
             if item.has_ended() or (item.task and item.task.get_loop().is_closed()):
                 self._items.pop(item.started, None)
         return list(self._items.copy().values())  # One may have added another just before its end.
+
+
+def process_item(process: Process, origin: str) -> Item:
+    return Item(process, f"process {process.pid}", origin, lambda: not process.is_running())
 
 
 def process_tree(command: Command) -> list[Process]:

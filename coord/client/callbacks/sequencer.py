@@ -38,6 +38,8 @@ class Callbacks:
     on_ready: Callable[[Grant], None]  # on_promote has returned.
     on_failed: Callable[[Grant, str], None]  # It or the work has raised.
     on_stopped: Callable[[Grant], None]  # Nothing runs under the grant any more.
+    margin_ms: Callable[[], int]  # The member's stop margin.
+    awaits_at_risk: bool  # Whether a release waits for on_at_risk.
 
     def __post_init__(self) -> None:
         self._activities: dict[int, Activity] = {}
@@ -46,7 +48,26 @@ class Callbacks:
         self._at_risk: dict[int, Call] = {}
         self._notifying: dict[str, Callable[[], None] | None] = {}
         """The notifications that are running, each with the next one of its name."""
+        self._has_had_work = False
         self._closed = False
+
+    @property
+    def has_code(self) -> bool:
+        """False for a member that only asks for its terms."""
+        return self._has_had_work or self.on_promote is not None or self.on_demote is not None
+
+    def is_busy(self, slot: int) -> bool:
+        """True from `promote` until the slot's code has stopped."""
+        return slot in self._activities
+
+    def needs_notice(self, slot: int) -> bool:
+        """Whether the slot has code to stop, apart from running work, which has its own margin."""
+        if (activity := self._activities.get(slot)) is None:
+            return False
+        return self.on_demote is not None or any(
+            call.running() if call.done else call.cancel_requested or not call.is_work
+            for call in activity.calls
+        )
 
     @property
     def caller(self) -> Call | None:
@@ -61,13 +82,13 @@ class Callbacks:
     def is_starting(self, slot: int) -> bool:
         """Whether the current code belongs to the slot's on_promote or work."""
         activity, call = self._activities.get(slot), current_call()
-        is_own = activity is not None and not activity.demoted and call in activity.calls
+        is_own = activity is not None and not activity.is_stopping and call in activity.calls
         return is_own and call in self._calls
 
     def ready_grant(self, slot: int) -> Grant | None:
-        """The slot's grant, from the return of on_promote until the demotion."""
+        """The slot's grant, from the return of on_promote until its code is told to stop."""
         activity = self._activities.get(slot)
-        return activity.grant if activity and activity.ready and not activity.demoted else None
+        return activity.grant if activity and activity.ready and not activity.is_stopping else None
 
     def still_working(self, slot: int, now_s: float) -> None:
         """Counts for the slot's call that this code belongs to, or else for all of its calls. Any
@@ -78,16 +99,18 @@ class Callbacks:
                 call.working_s = now_s
 
     def promote(self, grant: Grant) -> None:
-        activity = self._activities[grant.slot] = Activity(grant)
+        activity = self._activities[grant.slot] = Activity(grant, self.margin_ms())
         if self.on_promote is None:
             activity.ready = True
         else:
             package = package_of(self.on_promote)
             self._warn_if_slow(self._step(activity, "on_promote", self.on_promote, package))
 
-    def start_work(self, grant: Grant, work: Callback, package: str) -> Call:
+    def start_work(self, grant: Grant, work: Callback, package: str, margin_ms: int) -> Call:
         """`grant` must be the slot's `ready_grant`, and `package` is the application's."""
-        activity = self._activities[grant.slot]
+        activity, self._has_had_work = self._activities[grant.slot], True
+        if activity.margin_ms:  # on_demote follows the work, so the work stops in time for it.
+            activity.margin_ms = max(margin_ms, self.margin_ms() if self.on_demote else 0)
         activity.calls = tuple(  # Drops earlier runs that have left nothing running.
             call for call in activity.calls if not (call.is_work and call.done) or call.running()
         )
@@ -120,20 +143,26 @@ class Callbacks:
         self._notifying[name] = None
         self._warn_if_slow(self._start(Call(name), partial(callback, *args), done))
 
-    def demote(self, grant: Grant) -> None:
-        """Cancels on_promote and the work, and calls on_demote once they have ended. Skips
-        on_demote if the slot was never promoted."""
-        activity = self._activities.get(grant.slot)
-        if activity is None:
-            self.on_stopped(grant)
-            return
-        activity.grant, activity.demoted = grant, True
-        for call in activity.calls:
-            call.prepare_stop()
-            call.cancel()
-        if activity.calls or self.on_demote is not None:
-            self.overdue.demoted(activity)  # It wakes a thread.
-        self._continue_demotion(activity)
+    def suspend(self, grant: Grant) -> None:
+        """Stops the slot's code, while the member keeps the term. `promote` starts it again."""
+        if (activity := self._activities.get(grant.slot)) is not None:
+            activity.grant = grant
+            self.overdue.told_to_stop(activity)
+            self._stop(activity)
+
+    def demote(self, grant: Grant, *, is_revoked: bool) -> None:
+        """The term has ended. Skips on_demote if the slot was never promoted, or is suspended.
+        `is_revoked`: renewals no longer keep the slot from others."""
+        if (activity := self._activities.get(grant.slot)) is None:
+            activity = Activity(grant, self.margin_ms(), on_demote_called=True)
+            self._activities[grant.slot] = activity
+        activity.grant = grant
+        activity.at_risk = self._at_risk.get(grant.slot) if self.awaits_at_risk else None
+        awaits_on_demote = self.on_demote is not None and not activity.on_demote_called
+        if activity.calls or awaits_on_demote or activity.is_warning:
+            self.overdue.demoted(activity, is_revoked=is_revoked)  # It wakes a thread.
+        if not activity.is_stopping:
+            self._stop(activity)
 
     def close(self) -> None:
         """Cancels all calls. The watchdog goes on checking those that do not end."""
@@ -141,6 +170,14 @@ class Callbacks:
         for call in self._calls:
             call.cancel(again=True)
         self.overdue.close()
+
+    def _stop(self, activity: Activity) -> None:
+        """Cancels on_promote and the work, and calls on_demote once they have ended."""
+        activity.is_stopping = True
+        for call in activity.calls:
+            call.prepare_stop()
+            call.cancel()
+        self._continue_demotion(activity)
 
     def _start(self, call: Call, function: Callable[[], object], then: Callable[[], None]) -> Call:
         def done() -> None:
@@ -163,6 +200,8 @@ class Callbacks:
         grant = activity.grant
         call = Call(f"{name} for {grant}", package if self.track else "", name == "the work")
         call.may_interrupt = not activity.on_demote_called
+        if name == "on_promote" and self.on_demote is not None and activity.margin_ms:
+            call.helpers = []
         if call.package:
             tracking.install(call.loop)
         activity.calls += (call,)
@@ -170,7 +209,7 @@ class Callbacks:
         return self._start(call, lambda: callback(grant), lambda: self._ended(activity, name, call))
 
     def _ended(self, activity: Activity, name: str, call: Call) -> None:
-        if activity.demoted:
+        if activity.is_stopping:
             self._continue_demotion(activity)
         elif call.failure:
             self.on_failed(activity.grant, f"{name} raised {call.failure}")
@@ -187,7 +226,7 @@ class Callbacks:
             return
         for call in activity.calls:
             call.stop()
-        if any(call.running() for call in activity.calls):
+        if activity.is_warning or any(call.running() for call in activity.calls):
             asyncio.get_running_loop().call_later(POLL_MS / 1000, self._continue_demotion, activity)
             return
         del self._activities[activity.grant.slot]

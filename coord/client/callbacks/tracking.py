@@ -19,7 +19,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from coord.client.callbacks import commands, libraries, origins, processes
-from coord.client.callbacks.scope import Item, Scope, current_scopes, log, running_in
+from coord.client.callbacks.scope import Item, Scope, current_scopes, log, process_item, running_in
 
 warn_once = lru_cache(1024)(log.warning)
 _inherited: WeakKeyDictionary[object, tuple[Scope, ...]] = WeakKeyDictionary()
@@ -118,6 +118,11 @@ def _start_thread(start: Any, /, *args: Any, **keywords: Any) -> object:
                 new._context.run(current_scopes.set, scopes)
             for scope in scopes:
                 scope.add(Item(new, f"the thread {new.name}", origin, partial(_has_ended, new)))
+    scopes = _recording(lambda scope: scope.helpers is not None)
+    if scopes and (origin := _origin(scopes, origins.THREADS)):
+        new = origins.argument("threading", "self")
+        for scope in scopes if isinstance(new, threading.Thread) else ():
+            scope.add_helper(Item(new, f"the thread {new.name}", origin, partial(_has_ended, new)))
     return start(*args, **keywords)
 
 
@@ -173,11 +178,14 @@ async def _run_in_anyio_thread(run: Any, func: Any, *more: Any, **keywords: Any)
 
 def _start_process(start: Any, child: Any, /, *args: Any, **keywords: Any) -> None:
     start(child, *args, **keywords)
-    scopes = _recording(lambda scope: scope.is_work)
+    scopes = _recording(lambda scope: scope.is_work or scope.helpers is not None)
     origin = scopes and _origin(scopes, origins.PROCESSES)
     if origin and (found := processes.find(child.pid)):
         for scope in scopes:
-            scope.add_process(found, origin)
+            if scope.is_work:
+                scope.add_process(found, origin)
+            else:
+                scope.add_helper(process_item(found, origin))
 
 
 def _create_task(create_task: Any, /, *args: Any, **keywords: Any) -> object:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from math import ceil
 
 from coord.api.v1 import member_pb2
+from coord.client.callbacks.exit_time import lead_ms
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.records import HEALTH
 from coord.client.runtime.lateness import Stall
@@ -111,7 +112,7 @@ class StallMonitor:
             self.shares_loop or _was_computing(self._meter.between(last.began_ms, last.ended_ms))
         ):
             return stop_ms
-        return last.delay_stop(stop_ms, until_ms, self._tracker.lease_ms)
+        return last.delay_stop(stop_ms, until_ms - lead_ms(margin_ms), self._tracker.lease_ms)
 
     def describe_ongoing(self) -> tuple[str, str]:
         """The stall that holds up the event loop now, and the remedy. For the watchdog's thread."""

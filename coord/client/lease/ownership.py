@@ -20,6 +20,9 @@ class Ownership:
         self._clock = clock
         self._pid = os.getpid()
         self._checked: Authority | None = None
+        self.suspended: dict[int, float] = {}
+        """The slots whose term is held, but whose code was told to stop (`member/suspension.py`).
+        The member is a slot's primary only while more than these ms of the lease are left."""
 
     @property
     def lease_ms(self) -> int:
@@ -31,31 +34,40 @@ class Ownership:
         """True in a forked child."""
         return os.getpid() != self._pid
 
-    @property
-    def may_keep_slot(self) -> bool:
-        return self._tracker.may_keep_slot
-
-    def stop_counts_from(self) -> MemberMs:
-        return self._tracker.stop_counts_from()
+    def ends_ms(self) -> MemberMs:
+        """When the lease ends if no further heartbeat is acknowledged."""
+        return self._tracker.latest_authority().until_ms
 
     def left_ms(self) -> int:
         """Time until the lease ends if no further heartbeat is acknowledged; 0 once it has
         ended."""
-        return max(0, self._tracker.latest_authority().until_ms - self._clock.member_ms())
+        return max(0, self.ends_ms() - self._clock.member_ms())
 
     def may_start(self, slot: int, term: int) -> bool:
-        """As `term`, with a new reading of the host clock. A grant that arrived during a pause of
-        the machine is handled as soon as it resumes, before the next reading is due. If the
-        device is slow, `LeaseTracker.roles` has delayed the grant instead."""
+        """As `held_term`, with a new reading of the host clock. A grant that arrived during a
+        pause of the machine is handled as soon as it resumes, before the next reading is due. If
+        the device is slow, `LeaseTracker.roles` has delayed the grant instead."""
         pauses: PauseMeter | None = getattr(self._clock, "pauses", None)
         # Thousands of slots that are granted together share one reading.
         if pauses is not None and self._tracker.authority is not self._checked:
             self._checked = self._tracker.authority
             pauses.clock.refresh()
-        return self.term(slot) == term
+        return self.held_term(slot) == term
 
     def terms(self) -> dict[int, int]:
-        """Slot -> term, for every slot that this process owns right now."""
+        """Slot -> term, for every slot of which this process is primary right now."""
+        terms = self.held_terms()
+        if suspended := self.suspended.copy():
+            left_ms = self.left_ms()
+            return {slot: term for slot, term in terms.items() if left_ms > suspended.get(slot, 0)}
+        return terms
+
+    def term(self, slot: int) -> int | None:
+        needed_ms = self.suspended.get(slot)
+        return self.held_term(slot) if needed_ms is None or self.left_ms() > needed_ms else None
+
+    def held_terms(self) -> dict[int, int]:
+        """As `terms`, with the suspended slots."""
         if os.getpid() != self._pid:
             return {}  # A forked child inherits the parent's memory, but is never primary.
         while True:
@@ -65,7 +77,7 @@ class Ownership:
             if authority is self._tracker.latest_authority():
                 return dict(authority.terms) if now < authority.until_ms else {}
 
-    def term(self, slot: int) -> int | None:
+    def held_term(self, slot: int) -> int | None:
         if os.getpid() != self._pid:
             return None
         while True:

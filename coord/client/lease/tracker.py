@@ -84,6 +84,7 @@ REMEMBERED_SESSIONS = 16
 """Ended sessions that are kept so that their late messages are not taken for a new session."""
 STOP_TIMEOUT_MS = 10_000
 """A group's default release timeout. It applies until a node reports the group's own."""
+RAN_OUT = "the lease ran out: no heartbeat was acknowledged in time"
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,25 +208,19 @@ class LeaseTracker:
             return self._why_refused(slot, self._refused[slot])
         return "it waits after a failed promotion" if self._promotions.is_deferred(slot) else ""
 
+    def with_failsafe_cause(self, why: str) -> str:
+        """Adds to the reason for a lease's end why failsafe mode does not prevent that."""
+        detail = self.failsafe.why_not_extended(self._lease_facts())
+        return f"{why}, and {detail}" if detail else why
+
     @property
     def stopping(self) -> Collection[int]:
         """Slots that were demoted and whose work has not stopped yet."""
         return self._stopping.slots
 
-    @property
-    def may_keep_slot(self) -> bool:
-        """Whether stopping work may run on under a renewed lease, as a lock's block may."""
-        return False
-
-    def stop_counts_from(self) -> MemberMs:
-        """The release timeout begins at this time, or at the demotion if that is later."""
-        return MemberMs(0)
-
     def is_overdue(self, now: MemberMs) -> bool:
         """Whether any work has had its release timeout."""
-        timeout_ms = self.release_timeout_ms
-        is_late = self._stopping.is_overdue(now, timeout_ms)
-        return is_late and now >= self.stop_counts_from() + timeout_ms
+        return self._stopping.is_overdue(now, self.release_timeout_ms)
 
     def lease(self) -> Lease | None:
         """For the transport, to decide when to try other nodes. None if no heartbeats are sent."""
@@ -534,10 +529,7 @@ class LeaseTracker:
             self.expiry.renewed_by_thread()
         if self._terms and now >= self.authority.until_ms:
             self.expiry.ran_out(self.authority.until_ms)
-            why = "the lease ran out: no heartbeat was acknowledged in time"
-            if detail := self.failsafe.why_not_extended(self._lease_facts()):
-                why = f"{why}, and {detail}"
-            actions += self._give_up(now, list(self._terms), why)
+            actions += self._give_up(now, list(self._terms), self.with_failsafe_cause(RAN_OUT))
             self._releases.lease_ran_out()
         return actions
 

@@ -5,7 +5,7 @@ background event loop, also for asyncio programs, so that all threads and event 
 share their connections, and a busy event loop delays no heartbeat.
 
 `aio.py`, `sync.py` and `blocks.py` have the `with` statements, and `use.py` acquires and releases.
-`holding.py` and `tracker.py` keep the slot in between, also through an outage. `jobs.py` finds what
-a release waits for by default, and `deadlocks.py` what it cannot wait for. `connections.py` keeps
-connections open between uses. `opening.py` and `holders.py` also serve `coordctl lock`.
+`jobs.py` finds what a release waits for by default, and `deadlocks.py` what it cannot wait for.
+`connections.py` keeps connections open between uses. `opening.py` and `holders.py` also serve
+`coordctl lock`.
 """

@@ -41,13 +41,15 @@ def lock(
     answers, and NotFound if there is no such group.
 
     With `create=True` the name needs no group: the nodes keep a temporary one while it is in use.
-    It can then be any string of up to 512 bytes, from which `grant.group` is derived.
+    It can then be any string of up to 512 bytes, from which `grant.group` is derived. `lease_ms` is
+    its lease, by default 15 s or the cluster's `lease_default` if that is longer.
     With `min_hold_ms`, nobody gets the lock until that long after this use did, even if the block
     or the process ends sooner.
 
     If the lease is about to end or is lost, the block is cancelled and `async with` raises
-    LockLost. docs/how-to/lock.md says when else the block must end, and how `track_work` changes
-    what the release waits for.
+    LockLost. A block that still runs when the lease ends makes the process exit with status 70.
+    docs/how-to/lock.md says when else the block must end, and how `track_work` changes what the
+    release waits for.
 
     The other options are those of `Member`: `endpoints`, `tls`, `token`, `discover`, `cluster`,
     `host_clock`, `open_timeout_ms` and `end_stuck_callbacks`. Their defaults are read from the

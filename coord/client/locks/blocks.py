@@ -23,6 +23,7 @@ from coord.client.transport.binding import CLUSTER_VARIABLE
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.core.lock_names import group_for
 from coord.core.locks import MIN_HOLD_MAX_MS
+from coord.core.spec import LEASE_MIN_MS, UINT32_MAX
 from coord.errors import InvalidArgument, LockLost
 from coord.system.logqueue import sdk_logger
 
@@ -36,10 +37,11 @@ Event = TypeVar("Event", asyncio.Event, threading.Event)
 
 
 class LockOptions(TypedDict, total=False):
-    """The further keyword arguments of a lock. All but the first two are those of `Member`."""
+    """The further keyword arguments of a lock. All but the first three are those of `Member`."""
 
     create: bool
     min_hold_ms: int
+    lease_ms: int | None
     endpoints: str | Sequence[str] | None
     tls: Tls | None
     token: Token | None
@@ -65,7 +67,8 @@ class LockGrant(Grant, Generic[Event]):
 
     def is_held(self) -> bool:
         """Whether the block may still work. Each call compares the clock with the lease's deadline,
-        without asking a node. False after the block, and in a forked child. Thread-safe."""
+        without asking a node. It turns false in the last eighth of the lease, and true again after
+        a renewal. False after the block, and in a forked child. Thread-safe."""
         return self._use.is_held()
 
     def __eq__(self, other: object) -> bool:
@@ -92,6 +95,16 @@ def check_arguments(group: str, timeout_ms: int | None, options: LockOptions) ->
         raise InvalidArgument(
             f"min_hold_ms must be from 0 to {MIN_HOLD_MAX_MS} (7 days), not {min_hold_ms!r}"
         )
+    if (lease_ms := options.get("lease_ms")) is None:
+        return
+    if not (_is_number(lease_ms) and LEASE_MIN_MS <= lease_ms <= UINT32_MAX):
+        raise InvalidArgument(
+            f"lease_ms must be from {LEASE_MIN_MS} to the cluster's lease_max, not {lease_ms!r}"
+        )
+    if not options.get("create"):
+        raise InvalidArgument(
+            "lease_ms needs create=True; for a permanent group, use `coordctl group set --lease`"
+        )
 
 
 def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> LockRequest:
@@ -114,6 +127,7 @@ def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> Lo
         end_stuck_callbacks=options.get("end_stuck_callbacks", True),
         create=bool(options.get("create")),
         min_hold_ms=ceil(options.get("min_hold_ms", 0)),
+        lease_ms=ceil(options.get("lease_ms") or 0),
     )
 
 

@@ -8,14 +8,10 @@ from collections.abc import Collection, Iterator
 from concurrent import futures
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any
-
-from google.protobuf.message import Message
 
 from coord.api.v1 import discovery_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
 from coord.client.aio import Member
-from coord.client.records import Grant
 from coord.client.runtime import fork
 from coord.client.runtime.loop_thread import shared_loop
 from coord.client.shared_connection import SharedConnection
@@ -23,7 +19,6 @@ from coord.client.transport.binding import ClusterBinding
 from coord.client.transport.channel import Tls, Token
 from coord.client.transport.refusals import call_past_refusals
 from coord.client.transport.stream import StreamFactory
-from coord.core import receipts
 from coord.errors import CoordError, LockTimeout, NotFound
 
 IDLE_S = 60.0
@@ -80,26 +75,13 @@ class KeptConnection(SharedConnection):
 
     async def holders(self, group: str) -> dict[int, str]:
         """Asks one node who holds the group's slots now. Raises CoordError."""
-        response = await self._read("ListMembers", discovery_pb2.ListMembersRequest(group=group))
-        return {slot: member.id for member in response.members for slot in member.slots}
-
-    async def check_unused(self, grant: Grant) -> int:
-        """Implements `Holding.check_unused`."""
-        request = discovery_pb2.GetPrimaryRequest(group=grant.group, slot=grant.slot)
-        response = await self._read("GetPrimary", request)
-        slot, receipt = response.slot, response.header.receipt
-        if slot.term != grant.term or slot.owner or slot.vacant_because == "restored":
-            return 0
-        # A receipt's content begins with the cluster's highest term.
-        return max(grant.term, int.from_bytes(receipt[receipts.SITE_ID_BYTES :][:8]))
-
-    async def _read(self, method: str, request: Message) -> Any:
-        pool = self._pool
+        pool, request = self._pool, discovery_pb2.ListMembersRequest(group=group)
         assert pool is not None
         endpoint, _ = pool.endpoints.pick(pool.clock.member_ms())
-        return await call_past_refusals(
-            pool, endpoint, DiscoveryServiceStub, method, request, READ_TIMEOUT_S
+        response = await call_past_refusals(
+            pool, endpoint, DiscoveryServiceStub, "ListMembers", request, READ_TIMEOUT_S
         )
+        return {slot: member.id for member in response.members for slot in member.slots}
 
     async def close(self) -> None:
         streams, self._streams = [one.stream for one in self._streams.values()], {}

@@ -32,7 +32,8 @@ def lock(
     (True, True, False)
 
     A thread cannot be cancelled, so a long block must check `grant.stop`, and end when it is set.
-    Leaving the block raises LockLost if the lease was lost before.
+    If it still runs when the lease ends, the process exits with status 70. Leaving the block raises
+    LockLost if the lease was lost before.
     """
     return BlockingLock(group, timeout_ms, options, calling_module())
 

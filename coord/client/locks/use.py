@@ -1,6 +1,8 @@
 """One use of a lock: a member that joins, holds one slot while a block runs, and leaves.
 
-What still runs in the block's `scope` counts as a part of the block.
+To the member, the block is an `on_demote` that has not returned. So the slot is not released while
+the block runs, and the rules for code that does not stop apply (`callbacks/overdue.py`). What still
+runs in the block's `scope` counts as a part of the block.
 """
 
 import asyncio
@@ -8,7 +10,7 @@ import atexit
 import contextvars
 import os
 import shlex
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent import futures
 from concurrent.futures import Future
 from contextlib import nullcontext, suppress
@@ -21,14 +23,12 @@ from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.processes import Process, kill_trees
 from coord.client.callbacks.scope import POLL_MS, REMEDY, Scope, current_scopes
 from coord.client.callbacks.watchdog import watchdog
+from coord.client.lease.tracker import RAN_OUT, LeaseTracker
 from coord.client.locks import deadlocks
 from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
-from coord.client.locks.holding import Holding
 from coord.client.locks.jobs import AwaitedJobs
 from coord.client.locks.opening import note_acquired, request_lock
-from coord.client.locks.tracker import LockTracker
-from coord.client.member.runner import SessionRunner
 from coord.client.records import Grant
 from coord.client.runtime.loop_thread import shared_loop
 from coord.client.runtime.timers import DeadlineTimer
@@ -64,6 +64,8 @@ class LockRequest:
     end_stuck_callbacks: bool
     create: bool
     min_hold_ms: int
+    lease_ms: int
+    """0: the nodes choose."""
     connection: KeptConnection | None = None
     """From `coord.testing`, in place of one to `target`."""
     nested: bool = False
@@ -103,17 +105,21 @@ class LockUse:
         self._on_stop: Callable[[bool], object] | None = on_stop
         self._loop = shared_loop()
         self._pid = os.getpid()
-        self._tracker = LockTracker()
+        self._tracker: LeaseTracker
+        """The member's. It is set with the grant."""
         self._task: asyncio.Task[None] | None = None
         self._member: Member | None = None
-        """The one that has the block's term. `_holding` may replace it with another."""
-        self._holding: Holding | None = None
         self._grant: Grant | None = None
         self._session: bytes | None = None
+        self._has_term_ended = False
+        self._was_denied = False
+        """`is_held` last said no because the lease was ending, which may have cut a job short."""
         self._failure: Exception | None = None
         self._lease_timer: DeadlineTimer | None = None
         self._overdue_timer: asyncio.TimerHandle | None = None
         self._leaving = asyncio.Event()
+        self._closing = asyncio.Event()
+        """Follows `_leaving` when the member has begun to close. It ends the `on_demote`."""
 
     @property
     def inherited(self) -> bool:
@@ -141,7 +147,9 @@ class LockUse:
         member, grant = self._member, self._grant
         if self.ended or member is None or grant is None:
             return False
-        return member.term(grant.slot) == grant.term
+        is_held = member.term(grant.slot) == grant.term
+        self._was_denied = not is_held and bool(self.why_stop) and not self._has_term_ended
+        return is_held
 
     def check(self, elapsed_ms: int) -> int | None:
         """See `watchdog.Watched`. A use that must end is watched only for its `processes`."""
@@ -191,7 +199,7 @@ class LockUse:
             self.scope.released, self.scope.demotion = True, None
         if released := _outlasting.pop(self, None):
             released.set_result(None)
-        self._member = self._holding = self._task = self._on_stop = None
+        self._member = self._task = self._on_stop = None
         error = None if task.cancelled() else task.exception()
         if error is not None and self._grant is not None:
             log.error("the lock '%s' was not released", self.request.group, exc_info=error)
@@ -262,16 +270,19 @@ class LockUse:
     async def _run(self) -> None:
         request, own = self.request, self.request.connection
         with nullcontext(own) if own else connections.borrow(request.target) as connection:
-            member = self._member = self._new_member(connection, self._tracker)
+            member = self._member = self._new_member(connection)
             waits = request.timeout_ms != 0 and not request.nested
-            request_lock(member, wait=waits, create=request.create, min_hold_ms=request.min_hold_ms)
+            request_lock(
+                member,
+                wait=waits,
+                create=request.create,
+                min_hold_ms=request.min_hold_ms,
+                lease_ms=request.lease_ms,
+            )
             try:
                 self._grant = await self._acquire(member, connection)
-                self._session = self._tracker.session
-                note_acquired(member)
-                self._holding = self._hold(connection, member, self._grant)
+                self._hold(member)
                 _waiters.discard(self._waiter)
-                self._watch_lease(member._require_runner())
                 self.acquired.set_result(self._grant)
                 await self._leaving.wait()
             except asyncio.CancelledError:
@@ -286,17 +297,19 @@ class LockUse:
                 for timer in (self._lease_timer, self._overdue_timer):
                     if timer is not None:
                         timer.cancel()
-                # Unlike `Member.close`, these can be cancelled.
-                await (self._holding.close() if self._holding else member._begin_closing())
+                if (runner := member._runner) is not None:
+                    runner.callbacks.on_demote = runner.on_term_ended = None
+                closing = member._begin_closing()  # Unlike `Member.close`, it can be cancelled.
+                self._closing.set()
+                await closing
 
-    def _new_member(self, connection: KeptConnection, tracker: LockTracker) -> Member:
+    def _new_member(self, connection: KeptConnection) -> Member:
         member = connection.member(
             self.request.group,
             new_member_id(),
             capacity=1,
             open_timeout_ms=self.request.open_timeout_ms,
             end_stuck_callbacks=self.request.end_stuck_callbacks,
-            _tracker=tracker,
         )
         member._witness = ""  # It would remember every use for as long as the process lives.
         return member
@@ -325,7 +338,7 @@ class LockUse:
             return bool(member.terms())
 
         def answered() -> bool:
-            return self._tracker.notices.paused is not None and member.lease_left_ms() > 0
+            return runner.tracker.notices.paused is not None and member.lease_left_ms() > 0
 
         timeout_ms = 0 if request.nested else request.timeout_ms
         if timeout_ms is None and request.inside_holder and not await until(granted, SUSPECT_MS):
@@ -400,45 +413,32 @@ class LockUse:
 
     # Holding.
 
-    def _hold(self, connection: KeptConnection, member: Member, grant: Grant) -> Holding:
-        return Holding(
-            member=member,
-            grant=grant,
-            create=self.request.create,
-            min_hold_ms=self.request.min_hold_ms,
-            new_member=lambda: self._new_member(connection, LockTracker()),
-            check_unused=connection.check_unused,
-            on_demote=self._on_demote,
-        )
-
-    def _watch_lease(self, runner: SessionRunner) -> None:
-        """Asks the block to end when a quarter of the lease is left, as for a member's work."""
-        now, at = runner.clock.member_ms(), runner.stop_at_ms(runner.ownership.lease_ms // 4)
-        if now >= at:
-            self._check_loss()
-            self._ask_to_stop("no heartbeat was acknowledged, and the lease is ending", urgent=True)
-            at = runner.stop_at_ms(0)
-        if now < at:
-            self._lease_timer = DeadlineTimer(runner.clock, at, lambda: self._watch_lease(runner))
+    def _hold(self, member: Member) -> None:
+        runner = member._require_runner()
+        self._tracker, self._session = runner.tracker, runner.tracker.session
+        note_acquired(member)
+        runner.callbacks.on_demote, runner.on_term_ended = self._on_demote, self._on_term_ended
+        runner.suspension.follow()
 
     def _check_loss(self, why: str = "") -> None:
-        member, grant, tracker = self._member, self._grant, self._tracker
+        member, grant = self._member, self._grant
         if member is None or grant is None or self.why_lost:
             return
-        if not member.lease_left_ms() or (tracker.stopping and tracker.may_keep_slot):
-            self.why_lost = "the lease ran out: no heartbeat was acknowledged in time"
-        elif tracker.session != self._session or not tracker.owns(grant.slot, grant.term):
+        if not member.lease_left_ms():
+            self.why_lost = RAN_OUT
+        elif self.ended and self._was_denied:
+            self.why_lost = self.why_stop
+        elif self._tracker.session != self._session or not self._tracker.owns(
+            grant.slot, grant.term
+        ):
             self.why_lost = why or "the session has ended"
 
-    def _on_demote(self, grant: Grant) -> None:
+    def _on_term_ended(self, grant: Grant) -> None:
+        self._has_term_ended = True
         if self._leaving.is_set():
             return
-        if (call := current_call()) is not None:
-            call.name = f"the block that holds the lock '{grant.group}'"
-            if self.scope is not None:
-                self.scope.demotion = call
-            if self.ended:
-                call.name = f"the work that was started by {call.name}"
+        if grant.why.startswith(RAN_OUT):  # A late acknowledgement may have renewed the lease.
+            self.why_lost = self.why_lost or grant.why
         self._check_loss(grant.why)
         self._ask_to_stop(grant.why, urgent=bool(self.why_lost))
         if not self.why_lost:
@@ -446,6 +446,33 @@ class LockUse:
                 self._tracker.release_timeout_ms / 1000,
                 lambda: self._ask_to_stop(grant.why, urgent=True),
             )
+            self._watch_lease(grant.why)
+
+    def _watch_lease(self, why: str) -> None:
+        """In a switchover, the block has the release timeout, but only until the stop margin."""
+        assert self._member is not None
+        runner = self._member._require_runner()
+        at_ms = runner.stop_at_ms(runner.suspension.margin_ms())
+        if runner.clock.member_ms() >= at_ms:
+            self._ask_to_stop(why, urgent=True)
+        else:
+            self._lease_timer = DeadlineTimer(runner.clock, at_ms, partial(self._watch_lease, why))
+
+    def _on_demote(self, grant: Grant) -> Awaitable[None]:
+        if (call := current_call()) is not None:
+            call.name = f"the block that holds the lock '{grant.group}'"
+            if self.scope is not None:
+                self.scope.demotion = call
+            if self.ended:
+                call.name = f"the work that was started by {call.name}"
+        if not self.why_stop and not self._leaving.is_set():  # It is a suspension.
+            self._ask_to_stop(grant.why, urgent=True)
+        return self._until_closing()
+
+    async def _until_closing(self) -> None:
+        while not self._closing.is_set():
+            with suppress(asyncio.CancelledError):  # That would not have stopped the block.
+                await self._closing.wait()
 
     def _ask_to_stop(self, why: str, *, urgent: bool) -> None:
         if self._on_stop is None or (self.ended and self not in _outlasting):
@@ -467,7 +494,7 @@ class LockUse:
         running = [item for item in scope.running() if item.started not in waiting]
         self._has_waited_long = waited_ms >= self._tracker.release_timeout_ms
         names = ", ".join(map(str, running[:5]))
-        is_overdue = self._holding is not None and self._holding.is_overdue()
+        is_overdue = self._member and self._tracker.is_overdue(self._member._clock.member_ms())
         gives_up = is_overdue and not self.request.end_stuck_callbacks
         if not running or self._is_deadlocked() or gives_up or self._leaving.is_set():
             if running:

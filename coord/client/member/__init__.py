@@ -6,5 +6,6 @@
   lacks, `backoff` follows a failed promotion, and `drill` crashes or freezes the process.
 - Reports to the nodes: `serving`, `diagnostics` and `losses`.
 - Failsafe mode: `failsafe_runner` asks the other members for promises, and answers them.
-- Stopping: `handover` and `withdrawal` wait for the routers, and `releases` gives slots back.
+- Stopping: `suspension` stops the code before the lease ends. `handover` and `withdrawal` wait for
+  the routers, and `releases` gives slots back.
 """

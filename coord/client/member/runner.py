@@ -2,8 +2,8 @@
 
 The runner passes the coordinator's messages to the tracker and executes the resulting actions in
 order. It makes no decisions about ownership. It runs in one event loop. Opening sessions is left to
-`joining`, sending releases to `releases`, whether the member serves to `serving`, and the links
-between members to `failsafe_runner`.
+`joining`, sending releases to `releases`, whether the member serves to `serving`, stopping before
+the lease ends to `suspension`, and the links between members to `failsafe_runner`.
 """
 
 import asyncio
@@ -38,7 +38,7 @@ from coord.client.lease.actions import (
 from coord.client.lease.handoff import HandoffTracker
 from coord.client.lease.ownership import Ownership
 from coord.client.lease.tracker import LeaseTracker
-from coord.client.member import drill
+from coord.client.member import drill, suspension
 from coord.client.member.backoff import PromotionBackoff
 from coord.client.member.connection import ConnectionMonitor
 from coord.client.member.diagnostics import DiagnosticsSender
@@ -77,6 +77,8 @@ class SessionRunner:
         on_promote: Callback | None,
         on_demote: Callback | None,
         on_at_risk: Callback | None,
+        awaits_at_risk: bool,
+        stop_margin_ms: int | None,
         tracker: LeaseTracker,
         end_stuck_callbacks: bool,
         track_work: bool,
@@ -106,7 +108,8 @@ class SessionRunner:
         self._losses = LossReporter(group, member, pool, lambda: self._streams.endpoint)
         self._promoted_session = b""
         """The session of the latest promotion, which may have ended."""
-        self.callbacks = Callbacks(
+        self._lateness = lateness_meter(pool.clock)
+        self.callbacks: Callbacks = Callbacks(
             on_promote,
             on_demote,
             on_at_risk,
@@ -115,6 +118,7 @@ class SessionRunner:
                 self._now,
                 lambda: self.release_timeout_ms,
                 enabled=self._end_stuck,
+                blocked_ms=self._lateness.blocked_ms,
                 describe_stall=self._stalls.describe_ongoing,
                 report_exit=lambda grant, reason: self._losses.report_before_exit(
                     self._promoted_session, grant.slot, grant.term, reason
@@ -124,7 +128,23 @@ class SessionRunner:
             on_ready=self._ready,
             on_failed=self._work_failed,
             on_stopped=self._stopped,
+            margin_ms=lambda: self.suspension.margin_ms(),
+            awaits_at_risk=awaits_at_risk,
         )
+        self.stop_at_ms = self._stalls.stop_at_ms
+        self.suspension = suspension.Suspension(
+            wanted_margin_ms=stop_margin_ms,
+            tracker=tracker,
+            ownership=self.ownership,
+            callbacks=self.callbacks,
+            clock=pool.clock,
+            stop_at_ms=self.stop_at_ms,
+            stop=self._suspend,
+            resume=self._resume,
+            fail=self.fail_slot,
+        )
+        if on_demote is not None and stop_margin_ms != 0:
+            tracker.add_stop_margin(self.suspension.margin_ms)
         self._streams: HedgedStreams = HedgedStreams(
             pool,
             on_message=self._on_response,
@@ -158,12 +178,12 @@ class SessionRunner:
         self._report = member_pb2.Beat()
         self.diagnostics = DiagnosticsSender()
         self.owners: dict[int, Primary] = {}
-        self.previous_terms: dict[int, int] = {}
-        """The latest `Roles.previous_term`, by the term that it precedes."""
         self.listed_slots = 0
         """The number of the group's slots, or 0 if it has too many for the roles to list."""
         self.on_update: Callable[[], object] | None = None
         """Called after each message from the coordinator, and when promises extend the lease."""
+        self.on_term_ended: Callable[[Grant], object] | None = None
+        """Called at each demotion, also that of a suspended slot, which has had its on_demote."""
         self.on_slow_close: Callable[[], object] | None = None
         """If set, `leave` calls it when Close stays unconfirmed, and then goes on repeating it."""
         self.perform_drill: Callable[[str, int, str], object] = drill.perform
@@ -179,8 +199,6 @@ class SessionRunner:
         self._tick_timer: DeadlineTimer | None = None
         self._extended_ms = 0
         self._pauses = PauseMonitor(self._name, pool.clock, self.ownership, self.expedite_heartbeat)
-        self.stop_at_ms = self._stalls.stop_at_ms
-        self._lateness = lateness_meter(pool.clock)
         self._renewer = ThreadRenewer(
             self._name,
             tracker,
@@ -290,6 +308,7 @@ class SessionRunner:
         self._losses.close()
         self._renewer.stop()
         self._pauses.close()
+        self.suspension.close()
         self.serving.close()
         self.handover.close()
         self.callbacks.close()
@@ -302,7 +321,7 @@ class SessionRunner:
         if self.callbacks.is_starting(slot):
             # Without a wait, code that always steps down would be promoted in a tight loop.
             # Bad health would also cost the member its other slots.
-            only_slot = len(self.ownership.terms()) == 1
+            only_slot = len(self.ownership.held_terms()) == 1
             self.fail_slot(slot, "its callback or work stepped down", unhealthy=only_slot)
         else:
             try:
@@ -317,7 +336,7 @@ class SessionRunner:
 
     def fail_slot(self, slot: int, reason: str, *, unhealthy: bool = True) -> None:
         """Steps down so that another member can try, and waits before accepting the slot again."""
-        if self.closed or self.ownership.term(slot) is None:
+        if self.closed or self.ownership.held_term(slot) is None:
             return
         self._back_off(slot, reason, unhealthy=unhealthy)
         self._run_actions(self.tracker.step_down(self._now(), slot))
@@ -367,9 +386,11 @@ class SessionRunner:
     # Without the event loop.
 
     def session_to_close(self) -> tuple[bytes, BlockingCaller] | None:
-        """See `exiting.SessionOwner`. A session that the nodes refuse to renew keeps its slots."""
+        """See `exiting.SessionOwner`. A session that the nodes refuse to renew keeps its slots.
+        One whose lease is ending expires before it could be closed."""
         session = self.tracker.session or self._promoted_session
-        if not session or self.closed or self.ownership.inherited or not self.ownership.left_ms():
+        is_ending = self.ownership.left_ms() <= self.ownership.lease_ms // 8
+        if not session or self.closed or self.ownership.inherited or is_ending:
             return None
         return session, self._pool.blocking_caller(self._streams.endpoint)
 
@@ -407,6 +428,7 @@ class SessionRunner:
         if self._releases.queued:
             self._releases.schedule(owned=self._owned())
         self._schedule_tick()
+        self.suspension.follow()
         if self.tracker.failsafe.view is not None:
             self._follow_extension()
         while self._pending_logs:
@@ -436,13 +458,16 @@ class SessionRunner:
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     if self._stalls.shares_loop and self._pool.makes_calls:
                         self._renewer.start()
-                    self.callbacks.promote(self._grant(slot, term))
-                    self.serving.promoted(slot, term)
-                    self.changes.notify()
+                    if not self.suspension.defers(slot):
+                        self._start_code(slot, term)
             case Demote(slot, term, why):
                 self._log(logging.INFO, "demoted: %s: %s", self._describe(slot, term), why)
                 self.serving.stop_waiting(slot)
-                self.callbacks.demote(self._grant(slot, term, why))
+                self.suspension.end(slot)
+                grant = self._grant(slot, term, why)
+                if self.on_term_ended is not None:
+                    self.on_term_ended(grant)
+                self.callbacks.demote(grant, is_revoked=not self.tracker.owns(slot, term))
                 self._explain_lost_lease(slot, term)
             case Refuse(slot, why):
                 self._back_off(slot, why)
@@ -450,7 +475,7 @@ class SessionRunner:
             case WarnAtRisk(left_ms):
                 why = f"no recent heartbeat was acknowledged; the lease ends in {left_ms} ms"
                 self._log(logging.WARNING, "at risk: %s: %s", self._name, why)
-                for slot, term in self.ownership.terms().items():
+                for slot, term in self.ownership.held_terms().items():
                     self.callbacks.at_risk(self._grant(slot, term, why))
             case SendReleased():
                 self._releases.queued.append(action)
@@ -468,6 +493,23 @@ class SessionRunner:
                 self._streams.send(member_pb2.SessionRequest(failsafe=report_to_proto(action)))
             case _:
                 assert_never(action)
+
+    def _start_code(self, slot: int, term: int) -> None:
+        self.callbacks.promote(self._grant(slot, term))
+        self.serving.promoted(slot, term)
+        self.changes.notify()
+
+    def _suspend(self, slot: int, term: int) -> None:
+        self.serving.stop_waiting(slot)
+        why = self.tracker.with_failsafe_cause(suspension.WHY)
+        self.callbacks.suspend(self._grant(slot, term, why))
+        self.changes.notify()
+        if not self.tracker.is_lock:  # A lock logs that its block must end.
+            log.warning("suspended: %s: %s", self._describe(slot, term), why)
+
+    def _resume(self, slot: int, term: int) -> None:
+        log.info("resumed: %s: the lease was renewed in time", self._describe(slot, term))
+        self._start_code(slot, term)
 
     def _log(self, level: int, message: str, *args: object) -> None:
         """Defers a log line until the queued actions have run: a demotion may be among them."""
@@ -580,8 +622,6 @@ class SessionRunner:
             self.handover.follow_roles(roles)
             self.serving.start_is_limited = roles.HasField("serve_timeout")
         owned = {entry.slot: entry.term for entry in roles.owned}
-        if roles.previous_term:
-            self.previous_terms = dict.fromkeys(owned.values(), roles.previous_term)
         view = view_from_proto(roles.failsafe) if roles.HasField("failsafe") else None
         restart, lag_ms = decode_notice(roles), self._pauses.lag_ms()
         actions = self.tracker.roles(
@@ -627,6 +667,9 @@ class SessionRunner:
                 requested_ms=self._joiner.requested_ms,
             )
         )
+        if (wanted_ms := self.suspension.wanted_margin_ms or 0) > self.suspension.margin_ms():
+            text = "%s: stop_margin_ms=%d is cut to half of the lease: raise the group's lease"
+            log.warning(text, self._name, wanted_ms)
         self.changes.notify()
 
     def _resend(self) -> None:

@@ -24,11 +24,11 @@ log = sdk_logger("coord.client")
 Work: TypeAlias = Callable[[Grant], Awaitable[object]]
 
 LATE_MS = 20
-"""Time for the cleanup of work that could be cancelled only after the lease had ended."""
+"""The least time for the cleanup of work that was cancelled only after the lease had ended."""
 
 
 class WorkRunner:
-    """Starts the work and cancels it near the lease's end. `Callbacks` cancels it on demotion."""
+    """Starts the work, and has it stopped at its margin. `Callbacks` cancels it on demotion."""
 
     def __init__(
         self,
@@ -49,7 +49,8 @@ class WorkRunner:
         self._work = work
         self._slot = slot
         self._margin_ms = margin_ms
-        self._finished_term: int | None = None
+        self._finished: Grant | None = None
+        """That of the promotion in which the work has returned. A resumption has a new one."""
         self._not_async = False
         # In the background the lease may not be known yet, and an error must not depend on that.
         if (margin_ms or 0) < 0 or (not runner.in_background and self._margin_problem()):
@@ -84,7 +85,9 @@ class WorkRunner:
             if (grant := self._startable_grant()) is not None:
                 if problem := self._margin_problem():
                     log.warning("%s. Half of the lease is used instead", problem)
-                call = runner.callbacks.start_work(grant, self._call_work, package_of(self._work))
+                package, margin_ms = package_of(self._work), self._stop_margin_ms()
+                call = runner.callbacks.start_work(grant, self._call_work, package, margin_ms)
+                runner.suspension.follow()
                 hang_ms = self._hang_timeout_ms
                 with closing(HangTimer(runner, call, grant, hang_ms)) if hang_ms else nullcontext():
                     await self._supervise(call, grant)
@@ -105,7 +108,7 @@ class WorkRunner:
 
     def _startable_grant(self) -> Grant | None:
         grant = self._runner.callbacks.ready_grant(self._slot)
-        if grant is None or grant.term == self._finished_term or self._stop_at_ms() is None:
+        if grant is None or grant is self._finished or self._stop_at_ms() is None:
             return None
         return grant
 
@@ -117,7 +120,9 @@ class WorkRunner:
 
     def _stop_margin_ms(self) -> int:
         lease_ms = self._runner.ownership.lease_ms
-        return lease_ms // 4 if self._margin_ms is None else min(self._margin_ms, lease_ms // 2)
+        if self._margin_ms is None:
+            return self._runner.suspension.margin_ms() or lease_ms // 4
+        return min(self._margin_ms, lease_ms // 2)
 
     async def _call_work(self, grant: Grant) -> None:
         if self._runner.ownership.term(grant.slot) != grant.term:
@@ -133,7 +138,7 @@ class WorkRunner:
             while not call.done and (at_ms := self._stop_at_ms()) is not None:
                 await self._wait_for_call(call, at_ms)
             if not call.done and not call.cancel_requested:
-                log.warning("%s is cancelled, because the lease is about to end", call.name)
+                self._stop_at_margin(call)
             timeout_ms = self._runner.ownership.left_ms() + self._runner.release_timeout_ms
             await self._stop(call, timeout_ms)
             await call.wait()
@@ -145,19 +150,26 @@ class WorkRunner:
                 call.stop()
             raise
         if not call.cancel_requested:
-            self._finished_term = grant.term
+            self._finished = grant
             if not call.failure:
                 log.info("%s has returned; it starts again at the next promotion", call.name)
+
+    def _stop_at_margin(self, call: Call) -> None:
+        if self._runner.suspension.margin_ms():
+            self._runner.suspension.suspend(self._slot, self._stop_margin_ms())
+        else:  # The member stays primary until its lease ends.
+            log.warning("%s is cancelled, because the lease is about to end", call.name)
 
     async def _stop(self, call: Call, timeout_ms: int) -> None:
         """Cancels the work and waits for it, at most for the timeout."""
         call.cancel()
-        ownership = self._runner.ownership
+        ownership, clock = self._runner.ownership, self._runner.clock
+        margin_ends_ms = clock.member_ms() + self._stop_margin_ms()
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000):
                 while not call.done and ownership.left_ms() > 0:
                     await self._wait_for_call(call, self._runner.stop_at_ms(0))
-                await call.wait(LATE_MS)
+                await call.wait(max(LATE_MS, margin_ends_ms - clock.member_ms()))
                 if not call.done:
                     # Libraries sometimes swallow a cancellation.
                     log.error("%s has outlasted the lease and is cancelled again", call.name)
@@ -167,8 +179,8 @@ class WorkRunner:
             self._runner.fail_slot(self._slot, "the work did not stop")
 
     async def _stop_spawned(self, grant: Grant, call: Call, timeout_ms: int) -> None:
-        """Keeps the work from starting again beside what it has left running. After a demotion,
-        `Callbacks` does that."""
+        """Keeps the work from starting again beside what it has left running. After a demotion or
+        suspension, `Callbacks` does that."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_ms / 1000):
                 while self._is_held(grant) and call.running():
@@ -190,4 +202,4 @@ class WorkRunner:
                     timer.cancel()
 
     def _is_held(self, grant: Grant) -> bool:
-        return self._runner.callbacks.ready_grant(self._slot) == grant
+        return self._runner.callbacks.ready_grant(self._slot) is grant

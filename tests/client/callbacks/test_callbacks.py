@@ -221,7 +221,7 @@ async def test_other_callbacks_that_hang_are_logged_and_do_not_accumulate(caplog
 
 
 @pytest.mark.slow
-async def test_an_on_demote_that_hangs_after_a_lost_lease_is_cancelled():
+async def test_without_a_margin_an_on_demote_that_hangs_after_a_lost_lease_is_cancelled():
     demotions = []
 
     async def hang_once(grant):
@@ -233,7 +233,7 @@ async def test_an_on_demote_that_hangs_after_a_lost_lease_is_cancelled():
 
     async with FakeCluster(nodes=1, lease_ms=900) as cluster:
         cluster.release_timeout_ms = 100
-        async with member_of(cluster, on_demote=hang_once) as member:
+        async with member_of(cluster, on_demote=hang_once, stop_margin_ms=0) as member:
             first = await member.until_primary()
             cluster.leaderless = True
             await until(lambda: demotions)

@@ -126,7 +126,85 @@ def test_the_process_ends_before_the_lease(threaded_cluster, start, source, reas
     assert last_step_s(program) < wait_for(lambda: threaded_cluster.vacated_s)[0]
 
 
-def test_after_a_lost_lease_the_work_has_the_release_timeout_although_its_loop_is_busy(
+IGNORES_THE_STOP = {
+    "blocking work": "run_sync(steps)",
+    "a job": IN_THREAD,
+    "a child": IN_CHILD,
+    "a leftover thread": "run_sync(lambda *_: threading.Thread(target=steps).start())",
+    "on_demote": ON_DEMOTE_HANGS,
+    "on_promote": """
+with coord.sync.Member("payments", "a", on_promote=steps):
+    threading.Event().wait()
+""",
+    "on_demote in a blocked loop": """
+def start(_):
+    threading.Thread(target=steps, daemon=True).start()
+    asyncio.get_running_loop().call_later(0.1, time.sleep, 600)
+run(on_promote=start, on_demote=print)
+""",
+}
+
+
+@pytest.mark.parametrize("source", IGNORES_THE_STOP.values(), ids=IGNORES_THE_STOP)
+def test_in_an_outage_the_process_ends_before_the_lease(threaded_cluster, start, source):
+    threaded_cluster.lease_ms = 6000
+    program = start(source)
+    program.expect("step")
+    threaded_cluster.leaderless = True
+    assert "the lease is ending" in program.finish(70)
+    (session,) = threaded_cluster.sessions.values()
+    assert last_step_s(program) < session.deadline_s
+
+
+STOPS_IN_TIME = """
+def work(grant, stop):
+    print("working", grant.term)
+    stop.wait()
+    time.sleep(0.8)
+
+def warn(grant):
+    time.sleep(4)
+    print("warned")
+
+options = {"on_demote": lambda _: time.sleep(0.1), "on_at_risk": warn}
+with coord.sync.Member("payments", "a", **options) as member:
+    member.run_while_primary(work)
+"""
+
+
+def test_work_that_stops_within_its_margin_survives_and_so_does_a_slow_warning(
+    threaded_cluster, start
+):
+    threaded_cluster.lease_ms = 6000
+    program = start(STOPS_IN_TIME)
+    program.expect("working 1")
+    threaded_cluster.leaderless = True
+    program.expect("warned")
+    threaded_cluster.leaderless = False
+    program.expect("working", 2)
+
+
+def test_after_a_pause_beyond_the_lease_the_cleanup_has_one_margin(threaded_cluster, start):
+    threaded_cluster.lease_ms = 6000
+    program = start("""
+async def work(grant):
+    try:
+        print("working", grant.term)
+        await asyncio.Event().wait()
+    finally:
+        await asyncio.sleep(0.5)
+        print("cleaned up")
+run(work)
+""")
+    program.expect("working 1")
+    program.process.send_signal(signal.SIGSTOP)
+    wait_for(lambda: threaded_cluster.vacated_s)
+    program.process.send_signal(signal.SIGCONT)
+    program.expect("cleaned up")
+    program.expect("working", 2)
+
+
+def test_without_a_margin_the_work_has_the_release_timeout_although_its_loop_is_busy(
     threaded_cluster, start
 ):
     threaded_cluster.lease_ms = 2000
@@ -145,7 +223,7 @@ async def work(grant):
     if grant.term == 1:
         be_busy(asyncio.get_running_loop())
     await coord.run_blocking(job)
-run(work)
+run(work, stop_margin_ms=0)
 """)
     program.expect("working")
     threaded_cluster.leaderless = True

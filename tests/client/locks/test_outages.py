@@ -1,44 +1,32 @@
-"""Blocks that ignore the loss of their lease: which may run on, and which end their process."""
+"""Blocks that lose their nodes: which keep their lock, and which end their process."""
 
+import re
 import signal
-import sys
-from contextlib import ExitStack
-from pathlib import Path
+import time
+from contextlib import contextmanager
 
 import pytest
 
 import coord.testing
-from coord.errors import LockTimeout, NotFound
+from coord.errors import InvalidArgument, LockTimeout
 from tests.support.client.programs import Programs
-from tools.polling import wait_for
 
 pytestmark = pytest.mark.slow
 
-COORDCTL = Path(sys.executable).with_name("coordctl")
-GROUPS = ["plain", "visited", "taken", "removed", "pair"]
-SETTINGS = "".join(f'[[group]]\nname = "{name}"\n' for name in GROUPS) + "slots = 2\n"
 HOLDER = """
 import os, sys, time, coord.sync
 
-@coord.sync.lock(sys.argv[1], create=True, min_hold_ms=3_600_000 * ("cron" in sys.argv[1]))
-def export():
-    grant = coord.current_grant()
-    print("holding")
-    while grant.is_held():
-        time.sleep(0.05)
-    print("lost")
-    time.sleep(12)  # Without the lock, the process ends after 11 s.
-    print("outlasted", grant.stop.is_set(), grant.is_held())
-    while not os.path.exists("finish"):
-        time.sleep(0.05)
-
-export()
+with coord.sync.lock("jobs", create=True, lease_ms=int(sys.argv[1])) as grant:
+    while not os.path.exists("finish") and ("checks" not in sys.argv or grant.is_held()):
+        print(f"step {time.monotonic()} stop={grant.stop.is_set()} held={grant.is_held()}")
+        time.sleep(0.02)
+print("left")
 """
 
 
 @pytest.fixture
 def cluster(monkeypatch):
-    with coord.testing.Cluster(nodes=1, groups=[], settings=SETTINGS) as cluster:
+    with coord.testing.Cluster(nodes=1, groups=[]) as cluster:
         monkeypatch.setenv("COORD_ENDPOINTS", ",".join(cluster.endpoints))
         yield cluster
 
@@ -49,70 +37,91 @@ def programs(cluster, tmp_path):
         yield programs
 
 
-def members(group):
-    with coord.sync.Client() as client:
-        try:
-            return {one.member: list(one.slots) for one in client.members(group)}
-        except NotFound:
-            return {}
-
-
-def hold(programs, group):
-    holder = programs.start("-c", HOLDER, group)
-    holder.expect("holding")
+def hold(programs, lease_ms, *more):
+    holder = programs.script(HOLDER, str(lease_ms), *more)
+    holder.expect("step")
     return holder
 
 
-def lock(group, **options):
-    return coord.sync.lock(group, create=True, end_stuck_callbacks=False, **options)
+@contextmanager
+def frozen(process):
+    process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        process.send_signal(signal.SIGCONT)
 
 
-def finish(programs, holders):
-    (programs.folder / "finish").touch()
-    for holder in holders:
-        assert "LockLost: the lock" in holder.finish(1)
+def node(cluster):
+    return cluster._local.nodes["n1"].process
 
 
-def test_a_block_keeps_the_lock_through_a_restart_of_the_nodes(cluster, programs):
-    holder, removed = hold(programs, "plain"), hold(programs, "removed")
-    cluster.kill("n1")
-    holder.expect("lost")
-    removed.expect("lost")
-    cluster.start("n1")
-    (member,) = wait_for(lambda: members("removed"))
-    programs.start(COORDCTL, "member", "remove", "removed", member)
-    holder.expect("outlasted True False")
-    with pytest.raises(LockTimeout), lock("plain", timeout_ms=0):
+def steps(holder):
+    return [float(at) for at in re.findall(r"^step (\S+) ", holder.output(), re.M)]
+
+
+def test_a_block_that_ignores_the_stop_ends_before_its_lease(cluster, programs):
+    holder = hold(programs, 6000)
+    with frozen(node(cluster)):
+        frozen_s = time.monotonic()
+        assert "did not stop, and the lease is ending" in holder.finish(70)
+    assert "stop=True held=False" in holder.output()
+    assert steps(holder)[-1] < frozen_s + 6
+
+
+def test_a_block_that_asks_whether_it_holds_the_lock_survives(cluster, programs):
+    holder = hold(programs, 6000, "checks")
+    with frozen(node(cluster)):
+        assert "LockLost" in holder.finish(1)
+
+
+def test_a_block_keeps_its_lock_and_process_if_the_lease_is_renewed_in_time(cluster, programs):
+    holder = hold(programs, 12_000)
+    with frozen(node(cluster)):
+        holder.expect("stop=True")
+    holder.expect("stop=True held=True", 200)  # That is beyond the old deadline.
+    with pytest.raises(LockTimeout), coord.sync.lock("jobs", create=True, timeout_ms=0):
         pass
-    assert "did not stop" in removed.finish(70)
-    finish(programs, [holder])
-    assert wait_for(lambda: not members("plain"))
+    (programs.folder / "finish").touch()
+    assert "left" in holder.finish()
 
 
-def test_a_block_whose_session_has_expired_runs_on_only_if_nobody_had_its_slot(programs):
-    """One wait for the release timeout serves all."""
-    with lock("pair"):
-        kept = {"pair": hold(programs, "pair")}
-    kept |= {name: hold(programs, name) for name in ("object-1", "cron", "plain")}
-    taken, visited = ("taken", "cron-deleted"), ("visited", "object-2", "cron-visited")
-    ended = {name: hold(programs, name) for name in taken + visited}
-    for holder in (kept | ended).values():
-        holder.process.send_signal(signal.SIGSTOP)
-    wait_for(lambda: not any(map(members, kept | ended)))
-    for name in ("cron-deleted", "cron-visited"):
-        programs.start(COORDCTL, "group", "delete", name).finish()
-    for name in visited:
-        with lock(name, min_hold_ms=3_600_000 * ("cron" in name)):
-            pass
-    with ExitStack() as others:
-        for name in taken:
-            others.enter_context(lock(name))
-        for holder in (kept | ended).values():
-            holder.process.send_signal(signal.SIGCONT)
-        for holder in ended.values():
-            assert "did not stop" in holder.finish(70)
-    for holder in kept.values():
-        holder.expect("outlasted True False")
-    assert [list(members(name).values()) for name in kept] == [[[1]], [[0]], [[]], [[0]]]
-    finish(programs, kept.values())
-    assert wait_for(lambda: not any(map(members, kept)))
+@pytest.mark.parametrize("checks", [False, True])
+def test_after_a_pause_beyond_the_lease_a_block_gets_one_margin(programs, checks):
+    holder = hold(programs, 6000, *["checks"] * checks)
+    with frozen(holder.process), coord.sync.lock("jobs", create=True):
+        resumed_s = time.monotonic()
+    output = holder.finish(1 if checks else 70)
+    assert ("LockLost" in output) == checks
+    assert checks or 1 < steps(holder)[-1] - resumed_s < 3
+
+
+@pytest.mark.parametrize(
+    ("timing", "asked_ms", "lease_ms"),
+    [
+        ("", None, 15_000),
+        ("", 2000, 2000),
+        ('lease_default = "20s"', None, 20_000),
+        ('lease_max = "8s"', None, 8000),
+    ],
+)
+def test_the_lease_of_a_temporary_lock(timing, asked_ms, lease_ms):
+    with coord.testing.Cluster(nodes=1, groups=["plain"], settings=f"[timing]\n{timing}") as nodes:
+        options = {"endpoints": nodes.endpoints, "create": True, "lease_ms": asked_ms}
+        with coord.sync.lock("jobs", **options) as grant:
+            assert grant._use._member.lease_ms == lease_ms
+        with coord.sync.lock("plain", **options) as grant:
+            assert grant._use._member.lease_ms == (20_000 if "default" in timing else 3000)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"lease_ms": 5000}, "lease_ms needs create=True"),
+        ({"lease_ms": 15, "create": True}, "lease_ms must be from 200"),
+        ({"lease_ms": "15s", "create": True}, "lease_ms must be from 200"),
+    ],
+)
+def test_a_bad_lease_is_refused(options, message):
+    with pytest.raises(InvalidArgument, match=message):
+        coord.sync.lock("jobs", **options)

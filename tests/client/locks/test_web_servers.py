@@ -1,7 +1,9 @@
 """Flask under gunicorn and FastAPI under uvicorn lock the same objects, while nodes fail."""
 
 import http.client
+import signal
 import threading
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -11,7 +13,6 @@ from pathlib import Path
 import pytest
 
 import coord.testing
-from coord.client.lease.tracker import STOP_TIMEOUT_MS
 from tests.support.client.programs import Programs
 from tools.polling import TIMEOUT_S, wait_for
 
@@ -33,13 +34,11 @@ def recorded(order, grant):
     finally:
         note(f"{order}.uses", grant.term)
 
-def export(order, grant, overtime_s):
-    '''Ignores `stop`, and goes on for a while after the lease has ended.'''
+def export(order, grant):
+    '''Ignores `stop`.'''
     with recorded(order, grant):
-        while grant.is_held():
+        while not os.path.exists("finish"):
             time.sleep(0.05)
-        note("lost", order)
-        time.sleep(overtime_s)
 
 note("workers", os.getpid())
 """
@@ -55,10 +54,10 @@ def pay(order):
         time.sleep(0.03)
     return "paid"
 
-@app.get("/export/<order>/<int:overtime_s>")
-def export(order, overtime_s):
+@app.get("/export/<order>")
+def export(order):
     with coord.sync.lock(f"orders/{order}", create=True) as grant:
-        shop.export(order, grant, overtime_s)
+        shop.export(order, grant)
     return "exported"
 """
 FASTAPI = """
@@ -75,14 +74,13 @@ async def pay(order):
             await asyncio.sleep(0.03)
     return "paid"
 
-@app.get("/export/{order}/{overtime_s}")
-async def export(order, overtime_s: int):
+@app.get("/export/{order}")
+async def export(order):
     async with coord.lock(f"orders/{order}", create=True) as grant:
-        await asyncio.to_thread(shop.export, order, grant, overtime_s)
+        await asyncio.to_thread(shop.export, order, grant)
     return "exported"
 """
-OVERTIME_S = STOP_TIMEOUT_MS // 1000 + 3
-"""Longer than a block may run without its lock."""
+OUTAGE_S = 5
 
 
 def get(port, path):
@@ -147,16 +145,20 @@ def test_no_process_ends_and_no_holders_overlap_through_a_nodes_loss_and_an_outa
             cluster.kill(cluster.leader())
             await_payments()
 
-            exports = [pool.submit(get, port, f"/export/{port}/{OVERTIME_S}") for port in ports]
+            exports = [pool.submit(get, port, f"/export/{port}") for port in ports]
             wait_for(lambda: all(lines(f"{port}.uses") for port in ports))
-            cluster.kill(second := cluster.leader())
-            wait_for(lambda: len(lines("lost")) == 2)
-            cluster.start(second)
+            second = cluster._local.nodes[cluster.leader()].process
+            second.send_signal(signal.SIGSTOP)
+            time.sleep(OUTAGE_S)
+            second.send_signal(signal.SIGCONT)
             await_payments()
 
         # Each server asks for the order that the other is exporting, and has to wait.
         rivals = [pool.submit(get, a, f"/pay/{b}") for a, b in (ports, ports[::-1])]
-        assert [one.result() for one in exports + rivals] == ["LockLost"] * 2 + ["paid"] * 2
+        (tmp_path / "finish").touch()
+        answers = [one.result() for one in exports + rivals]
+        assert answers[1] in ("exported", "LockLost")  # On a slow host, it may have been cancelled.
+        assert [answers[0], *answers[2:]] == ["exported", "paid", "paid"]
         states = [Path(f"/proc/{pid}/stat").read_text().split()[2] for pid in lines("workers")]
         assert [state != "Z" for state in states] == [True] * 3
 

@@ -69,7 +69,7 @@ async def test_the_work_stops_before_the_lease_ends_and_resumes_if_it_is_renewed
 
 
 @pytest.mark.slow
-async def test_work_that_swallows_a_cancellation_is_cancelled_again_when_the_lease_ends():
+async def test_work_that_swallows_a_cancellation_is_cancelled_again_before_the_lease_ends():
     primary_when_cancelled, job = [], Job()
 
     async def work(grant):
@@ -78,8 +78,8 @@ async def test_work_that_swallows_a_cancellation_is_cancelled_again_when_the_lea
         primary_when_cancelled.append(member.is_primary())
         await job(grant)
 
-    async with FakeCluster(nodes=1, lease_ms=2000) as cluster, member_of(cluster) as member:
-        running = asyncio.create_task(member.run_while_primary(work))
+    async with FakeCluster(nodes=1, lease_ms=4000) as cluster, member_of(cluster) as member:
+        running = asyncio.create_task(member.run_while_primary(work, stop_margin_ms=2000))
         await until(lambda: job.started)
         cluster.leaderless = True
         await until(lambda: len(job.ended) == 2)

@@ -4,11 +4,10 @@ import random
 
 import pytest
 
-from coord.client.locks.holding import RETAKING
 from coord.core.commands import Ending, RaiseLevel, Transfer
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import Cause, LockMode
-from coord.server.member.last_holders import LastHolders
+from coord.server.member.last_holders import RETAKING, LastHolders
 from tests.support.core.harness import Harness
 
 

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.client.locks.holding import Holding
-from coord.client.locks.tracker import LockTracker
+from coord.client.callbacks.overdue import OverdueCheck
 from coord.core.fsm import locks
 from tools.sim.options import Options
 from tools.sim.runner import Simulation, lock_options
@@ -59,27 +58,11 @@ def test_brief_outages_of_the_nodes_leave_no_lock_to_expire():
 
 
 @pytest.mark.parametrize("broken", [False, True])
-def test_long_blocks_take_their_own_slot_again(monkeypatch, broken):
-    taken, real = [], Holding._replace
-    monkeypatch.setattr(Holding, "_replace", lambda *args: taken.append(real(*args)))
+def test_a_block_that_does_not_stop_ends_with_its_lease(monkeypatch, broken):
     if broken:
-        monkeypatch.setattr(LockTracker, "stop_counts_from", lambda _: 1 << 60)
+        monkeypatch.setattr(OverdueCheck, "_check_lease", lambda _: 0)
     options = Options(duration_s=40, faults=("freeze_member", "isolate_member", "freeze_all_nodes"))
     plan = options.groups[0]
-    plan = replace(plan, spec=replace(plan.spec, slots=2), members=2, locks=2, long_blocks=True)
+    plan = replace(plan, spec=replace(plan.spec, slots=2), members=2, locks=2, slow_work=True)
     result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
-    assert (result.failed, "the same slot" in str(result.violations)) == (broken, broken)
-    assert taken or broken
-
-
-@pytest.mark.parametrize("broken", [False, True])
-def test_a_long_block_does_not_run_on_after_another_holder(monkeypatch, broken):
-    answers, real = [], Holding._follows_directly
-    monkeypatch.setattr(
-        Holding, "_follows_directly", lambda *a: answers.append(real(*a)) or answers[-1] or broken
-    )
-    options = Options(duration_s=40, faults=("freeze_member", "isolate_member"))
-    plan = replace(options.groups[0], members=2, locks=2, long_blocks=True)
-    result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
-    assert (result.failed, "after another holder" in str(result.violations)) == (broken, broken)
-    assert False in answers
+    assert (result.failed, "after its lease" in str(result.violations)) == (broken, broken)

@@ -6,12 +6,12 @@ import pytest
 
 from coord.node.replica import Replica
 from tests.support.mutant_seeds import seeds_for
-from tools.sim.mutants import host
+from tools.sim.mutants import host, work
 from tools.sim.mutants.catalog import MUTANTS, apply_mutant, mutants_in, run_mutant, select_mutants
 from tools.sim.patches import PatchError
 
 QUICK = (
-    *(mutant.name for mutant in mutants_in(host)),
+    *(mutant.name for mutant in mutants_in(host, work)),
     "lease-from-ack",
     "copy-taken-for-rollback",
     "viewer-proves-rollback",

@@ -18,11 +18,10 @@ from coord.agent.member import session as agent_session
 from coord.agent.process import deadline, guardian_client, jobs, procfs
 from coord.agent.witness import monitor, registry
 from coord.client import aio
-from coord.client.callbacks import calls, sequencer
+from coord.client.callbacks import calls, exit_time, overdue, sequencer
 from coord.client.interruptions import pauses as client_pauses
 from coord.client.interruptions import stalls
-from coord.client.locks import holding
-from coord.client.member import failsafe_runner, joining, releases, runner
+from coord.client.member import failsafe_runner, joining, releases, runner, work
 from coord.client.member.registration import Registration
 from coord.client.runtime import timers
 from coord.client.transport import endpoints, hedging, pool, survey
@@ -31,6 +30,7 @@ from coord.engine.storage import journal
 from coord.errors import CoordError
 from coord.node.leader import rollback_check
 from coord.system import host_clock
+from tools.sim.cluster.watchdog import SimWatchdog, end_process
 from tools.sim.env.kernel import START_TIME, TOKEN, current
 from tools.sim.patches import Patches
 
@@ -38,8 +38,8 @@ INTERVALS = (
     (joining, "OPEN_TIMEOUT_MS"),
     (joining, "RESUME_TIMEOUT_MS"),
     (joining, "REOPEN_MS"),
-    (holding, "RETRY_S"),
-    (holding, "GRANT_MS"),
+    *((overdue, f"{name}_MS") for name in ("CHECK", "IDLE", "CANCEL_TIMEOUT")),
+    *((exit_time, f"{name}_MS") for name in ("LEAD", "REACTION_MAX", "GAP_USUAL", "GAP_MAX")),
     (releases, "CLOSE_TIMEOUT_MS"),
     (failsafe_runner, "REOPEN_S"),
     (failsafe_runner, "CLAIM_S"),
@@ -138,6 +138,9 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
     try:
         patches.replace(aio, "Registration", SimRegistration)
         patches.replace(aio, "register", _register)
+        patches.replace(overdue, "watchdog", SimWatchdog())
+        patches.replace(overdue, "end_process", end_process)
+        patches.replace(overdue, "hurry", lambda: None)
         patches.replace(joining, "observe", _observe)
         patches.replace(guardian_client, "asyncio", _ASYNCIO)
         patches.replace(guardian_client, "steady_ns", lambda: current().clock.steady_ns())
@@ -154,7 +157,8 @@ def bind_to_simulator(time_scale: float) -> Iterator[None]:
         for module in (
             runner,
             joining,
-            holding,
+            overdue,
+            work,
             failsafe_runner,
             sequencer,
             calls,

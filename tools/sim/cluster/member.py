@@ -1,7 +1,7 @@
 """A member: the real SDK in a simulated process that can crash, freeze and be partitioned."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from typing import Any, Protocol
 
@@ -10,7 +10,6 @@ from coord.client.aio import Member
 from coord.client.lease.records import Authority
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.locks.opening import request_lock
-from coord.client.locks.tracker import LockTracker
 from coord.client.records import Grant, Health
 from coord.client.runtime.timers import POLL_MS
 from coord.client.transport.directory import NodeDirectory
@@ -19,10 +18,10 @@ from coord.core.pauses import READ_EVERY_NS
 from coord.core.planning.ranking import Report
 from coord.errors import CoordError
 from tools.sim.cluster.links import SimLinks
-from tools.sim.cluster.lock_blocks import LongBlock
 from tools.sim.cluster.node import SimNode
 from tools.sim.cluster.streams import SimNodes
 from tools.sim.cluster.witness import SimReporter, resume_witness
+from tools.sim.cluster.work import SlowWork
 from tools.sim.env.clock import MS, SLOW_READING_MAX_US, MachineClock, World
 from tools.sim.env.kernel import Killed, SimKernel, current
 from tools.sim.env.network import Network
@@ -34,6 +33,8 @@ DEMOTE_LATE_MS = 3 + 4 * SLOW_READING_MAX_US // MS
 """Timers are rounded to milliseconds, and a few readings of the clock may be slow."""
 SLOW_START_SHARE = 0.1
 """In this share of promotions, `on_promote` takes up to a lease."""
+LONG_USE_LEASES = 4
+"""The longest use of a lock with `slow_work`."""
 ZONES = ("east", "west")
 HEALTH: tuple[Health, ...] = ("healthy", "degraded", "failed")
 
@@ -102,11 +103,12 @@ class SimMember:
         self.takes_locks = False
         """Each of its sessions is one use of a lock."""
         self.creates_lock, self.min_hold_ms = False, 0
-        self.long_blocks = False
-        self.after_running: Callable[[], None] = lambda: None
-        self._block: LongBlock | None = None
+        self.slow_work = False
+        """Its code is a `SlowWork`. Otherwise it has a stop margin of 0, and never exits."""
+        self._work: SlowWork | None = None
+        self._work_rng = rng.child("work")
         self.keeps_lock = False
-        """Its next use waits, and does not end."""
+        """The faults are over: its next use waits and does not end, and its code stops in time."""
         self.knows_failsafe = True
         """False for a release from before failsafe mode."""
         self.witnessed = False
@@ -237,7 +239,7 @@ class SimMember:
         self._loop.spawn(self._main())
 
     def _forget_process(self) -> None:
-        self._member = self._block = None
+        self._member = self._work = None
         self.tracker = LeaseTracker()  # Its lease state is lost with the process.
 
     # ---- authority ----
@@ -248,12 +250,6 @@ class SimMember:
             return {}
         authority = self.tracker.authority
         return dict(authority.terms) if self.clock.peek_member_ms() < authority.until_ms else {}
-
-    def kept_terms(self) -> dict[int, int]:
-        """As `primary_terms`, for a lock's block, which may have lost its first term."""
-        if not self._block or self.clock.paused or self.world.now_us < self._unchecked_until_us:
-            return {}
-        return self._block.kept_terms(self.clock.peek_member_ms())
 
     def work(self) -> object:
         """What it runs as primary, also while checks are skipped. False if it runs nothing."""
@@ -288,7 +284,6 @@ class SimMember:
         self.watcher.acked(session, sequence)
 
     def _check_authority(self) -> None:
-        self.after_running()
         if self.tracker.authority is not self._last_authority:
             self._last_authority = self.tracker.authority
             self.watcher.authority_changed(self)
@@ -304,7 +299,7 @@ class SimMember:
     def _client(self, group: str, member: str, **options: Any) -> Member:
         options |= {
             "witness": "simulated",
-            "end_stuck_callbacks": False,  # That would end the simulator's own process.
+            "end_stuck_callbacks": False,
             "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.time_scale),
         }
         directory = NodeDirectory([node.name for node in self._nodes])
@@ -344,12 +339,16 @@ class SimMember:
                     on_promote=self._promoted,
                     on_demote=self._demoted,
                     state_file="simulated" if self.keeps_token else None,
-                    _tracker=LockTracker() if self.takes_locks else LeaseTracker(),
+                    _tracker=LeaseTracker(),
                 )
+                if self.slow_work:
+                    self._add_work(member)
                 if self.takes_locks:
                     await self._use_lock(member)
                 else:
                     async with member:
+                        if self._work and self._work_rng.happens(0.5):
+                            self._loop.create_task(member.run_while_primary(self._work.work))
                         await self._stop.wait()
             except CoordError:
                 await asyncio.sleep(OPEN_RETRY_S * self.time_scale)
@@ -362,32 +361,39 @@ class SimMember:
         request_lock(member, wait=waits, create=self.creates_lock, min_hold_ms=min_hold_ms)
         async with member:
             member._require_runner().on_slow_close = lambda: None
-            if self.long_blocks and not final and self.rng.happens(0.5):
-                self._block = LongBlock(self._further_member, self._nodes)
-                leases = self.rng.between(1, 6)
-                await self._block.run(member, leases, lambda: self.left or self.keeps_lock)
-                return
+            longest_s = LONG_USE_LEASES * member.lease_ms / 1000 if self._work else self.time_scale
             with suppress(TimeoutError):
-                async with asyncio.timeout(
-                    None if final else self.rng.fraction() * self.time_scale
-                ):
+                async with asyncio.timeout(None if final else self.rng.fraction() * longest_s):
                     await self._stop.wait()
 
-    def _further_member(self) -> Member:
-        name = f"{self.name}-{self.rng.token(4).hex()}"
-        member = self._client(self.group, name, capacity=1, _tracker=LockTracker())
-        member._witness = ""
-        return member
+    def _add_work(self, member: Member) -> None:
+        work = self._work = SlowWork(
+            self.clock,
+            self._work_rng,
+            fail=lambda violation: self.watcher.fail(f"{self.key}: {violation}"),
+            may_be_slow=lambda: not self.keeps_lock,
+        )
+        work.attach(member)
+
+        def exit_and_restart(reason: str) -> None:
+            work.exited(reason)
+            self.crash()
+            self.world.after(int(OPEN_RETRY_S * self.time_scale * 1000 * MS), self.start)
+
+        self._loop.on_forced_exit = exit_and_restart
 
     def _promoted(self, grant: Grant) -> "asyncio.Future[None] | None":
-        self.watcher.promoted(self, grant.slot, grant.term)
+        if self._work is None or self._work.promoted(grant):
+            self.watcher.promoted(self, grant.slot, grant.term)
         if not self._start_rng.happens(SLOW_START_SHARE):
             return None
         return self._after(self._start_rng.between(0, 1) * self.tracker.lease_ms)
 
-    def _demoted(self, grant: Grant) -> "asyncio.Future[None]":
+    def _demoted(self, grant: Grant) -> Awaitable[None]:
         if not current().alive:
             raise Killed
+        if self._work is not None:
+            return self._work.demoted(grant)
         late_ms = self.clock.peek_member_ms() - self.tracker.authority.until_ms
         # Timers follow a jump of the clock at their next poll.
         jumped_us = max(self._thawed_us, self.clock.jumped_us)

@@ -69,6 +69,8 @@ class SimLoop(asyncio.BaseEventLoop):
         self.frozen = False
         self.on_idle: Callable[[], None] = lambda: None
         """Called before time passes, if the process has run."""
+        self.on_forced_exit: Callable[[str], None] = on_error
+        """Called with the reason before the SDK ends the process."""
         self._world = world
         self._on_error = on_error
         self._queue: deque[Handle] = deque()
@@ -83,6 +85,9 @@ class SimLoop(asyncio.BaseEventLoop):
 
     def time(self) -> float:
         return self.clock.engine_s()
+
+    def is_running(self) -> bool:
+        return asyncio._get_running_loop() is self
 
     def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
         handle = Handle(callback, args)

@@ -41,6 +41,8 @@ class Mutant:
 
     resumes: bool = False
     """Use groups that return a slot to a member that restarts."""
+    slow_work: bool = False
+    """See `GroupOptions.slow_work`."""
     witnessed: bool = False
     """With a witness on every member's host."""
     agents: bool = False
@@ -107,6 +109,9 @@ class Mutant:
             options = replace(options, groups=tuple(plans))
         if self.resumes:
             plans = [replace(plan, spec=replace(plan.spec, resume=True)) for plan in options.groups]
+            options = replace(options, groups=tuple(plans))
+        if self.slow_work:
+            plans = [replace(plan, slow_work=True) for plan in options.groups]
             options = replace(options, groups=tuple(plans))
         if self.nodes:
             options = replace(options, nodes=node_names(self.nodes), spares=())

@@ -30,6 +30,7 @@ from tools.sim.mutants import (
     settings,
     timers,
     vouching,
+    work,
 )
 from tools.sim.mutants.base import Mutant
 from tools.sim.options import Options
@@ -45,6 +46,7 @@ OUTDATED = re.compile(r"\b(AttributeError|NameError|TypeError): ")
 MODULES = (
     host,
     member,
+    work,
     core,
     node,
     reads,

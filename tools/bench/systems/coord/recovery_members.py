@@ -67,6 +67,7 @@ async def run_member(number: int, group_size: int, counts: Counts) -> None:
         token=os.environ["COORD_TOKEN"],
         on_promote=counts.promoted,
         on_demote=counts.demoted,
+        stop_margin_ms=0,  # The callbacks only record when the term begins and ends.
     ):
         await asyncio.Event().wait()
 

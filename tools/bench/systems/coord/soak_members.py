@@ -64,6 +64,7 @@ class Service:
                 f"member-{self._number}",
                 on_promote=self._promoted,
                 on_demote=self._demoted,
+                stop_margin_ms=0,  # The callbacks only record when the term begins and ends.
             )
             try:
                 async with member:
