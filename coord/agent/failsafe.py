@@ -9,7 +9,7 @@ from coord.client.records import Primary
 from coord.interfaces import Clock
 
 PRIMARY_KEYS = ("member", "address", "term", "slot")
-"""Agents of earlier releases refuse any other."""
+"""An agent of 0.7.0 refuses any other."""
 
 
 class FailsafeState:

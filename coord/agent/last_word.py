@@ -3,8 +3,8 @@
 A guardian or the parent executes it when a program has exited and no agent is running. All input
 comes from the environment, because agent.toml may have changed in the meantime.
 
-The module name is permanent: parents and guardians of older releases keep running during an
-upgrade, and execute it from the new installation.
+The module name is permanent: parents and guardians keep running during an upgrade, and
+execute it from the new installation.
 """
 
 import os

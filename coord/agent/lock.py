@@ -22,12 +22,12 @@ from coord.agent.supervisor.settings import Rules
 from coord.client import aio, records
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.locks.holders import ENCLOSING_VARIABLE, enclosing_holders, new_member_id
-from coord.client.locks.opening import check_min_hold, not_created, note_acquired, request_lock
+from coord.client.locks.opening import note_acquired, request_lock
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
 from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.witness import VARIABLE as WITNESS_VARIABLE
-from coord.errors import Conflict, NotFound
+from coord.errors import Conflict
 from coord.interfaces import MemberMs
 from coord.system.host_clock import member_clock
 
@@ -167,16 +167,11 @@ class LockedCommand:
         await self._processes.open()
         try:
             await stack.enter_async_context(self._member)
-        except NotFound:
-            if self._request.create:
-                raise not_created(self._request.group) from None
-            raise
         except Conflict as refusal:
             if (holder := refusal.facts.get("holder")) is None:
                 raise
             self._finish(NotAcquired([holder] if holder else [], refusal.message))
             return
-        check_min_hold(self._member)
         self._member.set_update_callback(self._on_update)
         self._apply(self._supervisor.joined(self._now()))
         self._on_update()
@@ -201,8 +196,6 @@ class LockedCommand:
             self._processes.send_signal(self._program, number)
 
     def _on_promote(self, granted: records.Grant) -> None:
-        if self._request.min_hold_ms and not self._member._require_runner().has_min_hold:
-            return  # `_join` raises.
         if self._program is None and self._member.term(granted.slot) == granted.term:
             self._apply(self._supervisor.promoted(self._now(), Grant(granted.slot, granted.term)))
             self._on_update()
@@ -226,9 +219,6 @@ class LockedCommand:
                 term_of=member.term,
             )
         )
-        # Nodes below feature level 8 do not refuse a lock that is held.
-        if not self._request.wait and len(self._holders()) >= self._request.slots:
-            self._give_up()
 
     def _on_exit(self, ended: asyncio.Future[ExitStatus]) -> None:
         self._check_deadline()

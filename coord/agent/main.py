@@ -1,8 +1,8 @@
 """Entry point of `coord-agent`.
 
 Without a subcommand, the process becomes the parent (parent.py), which runs this module again with
-the same arguments as the agent. The module name is permanent: a parent of an older release executes
-it from the new installation on reload.
+the same arguments as the agent. The module name is permanent: a parent keeps running during an
+upgrade, and executes it from the new installation on reload.
 """
 
 import os

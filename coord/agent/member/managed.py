@@ -87,9 +87,7 @@ class ManagedMember:
         self._timer: DeadlineTimer | None = None
         self._state_changed = asyncio.Event()
         self._pending = PendingSettings(
-            fixed_settings(settings),
-            inherited.settings if inherited else None,
-            processes.stops_in_order,
+            fixed_settings(settings), inherited.settings if inherited else None
         )
         self._failsafe = FailsafeState(clock)
         if self._database is not None:

@@ -23,7 +23,7 @@ class ExitStatus:
     code: int | None = None
     """As a shell reports it. None if the process was not started, or its end was not seen."""
     left_processes: bool = False
-    """Other processes outlived the first one, and were killed. Older guardians do not say."""
+    """Other processes outlived the first one, and were killed."""
 
     @classmethod
     def parse(cls, text: str, *, left_processes: bool = False) -> Self:

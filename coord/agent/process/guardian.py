@@ -18,15 +18,14 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
 
     -> {"run": ID, "argv": [...], "env": {...}, "main": bool, "spared": bool, "stop": [signal, ms],
         "tree": bool, "ordered": bool}
-          see `jobs.Job` for the last two keys, which older guardians ignore
+          see `jobs.Job` for the last two keys
     -> {"stop": ID}          send the stop signal, then SIGKILL after `ms`
     -> {"signal": ID, "number": N}
-          forward a signal. If the first process then exits, the others get `ms` to stop. Older
-          guardians ignore the message.
+          forward a signal. If the first process then exits, the others get `ms` to stop.
     -> {"fuse": [boot_ns, raw_ns], "margin_ms": N, "grace_ms": N, "host": [name, [low, high]]}
           the kill deadline (system.steady_ns), or null. The lease expires `margin_ms` later.
           Without an agent, the program gets the stop signal `grace_ms` earlier. "host" is the host
-          clock and its offset (see `KillDeadline`), or null. Older guardians ignore that key.
+          clock and its offset (see `KillDeadline`), or null.
     -> {"will": {"argv", "env", "patience_ms"}}
           the cleanup command and its timeout, or null. It runs once all processes have exited
           because the deadline passed or the agent was lost.
@@ -37,16 +36,14 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
     <- {"held": {"bequest", "fuse", "margin_ms", "host", "epitaph", "main": [ID, PID], "how",
                  "last": ID, "guardian": PID, "version": N, "memory_locked": bool}}
           the first message: what the previous agent stored, the running program, the last
-          program's exit status ("how") and the highest ID so far ("last"). Older guardians omit
-          the last key, and lock nothing.
+          program's exit status ("how") and the highest ID so far ("last").
     <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
     <- {"ran": ID, "pid": PID}
     <- {"ended": ID, "how": "exit code 1", "left": bool}     see `ExitStatus`; "left" is optional
 
 The "main" program counts as ended only when all of its descendants have exited. Any other process
-that has to be killed is killed with its descendants, and ends with them; older guardians kill only
-its process group. "spared" processes are demotion hooks: the deadline neither kills them nor
-prevents them from starting.
+that has to be killed is killed with its descendants, and ends with them. "spared" processes are
+demotion hooks: the deadline neither kills them nor prevents them from starting.
 """
 
 import json
@@ -98,7 +95,7 @@ EXIT_REPORT_VARIABLE = "COORD_EPITAPH"
 """Passes the exit report to `python -m coord.agent.last_word`. The name is permanent."""
 PROTECTED_VARIABLE = "COORD_PROTECTED"
 """With this in its environment, a process of coord's own keeps the agent's protection from a
-shortage of memory. Older guardians ignore it."""
+shortage of memory."""
 
 
 class Guardian:

@@ -94,7 +94,6 @@ class GuardianClient:
         self._backstop: DeadlineTimer | asyncio.TimerHandle | None = None
         self._deadline: KillDeadline | None = None
         self._connected = False
-        self._version = 1
         self._ids = itertools.count(1)
         self._running: dict[int, GuardedProcess] = {}
         self._writer: asyncio.StreamWriter | None = None
@@ -104,11 +103,7 @@ class GuardianClient:
         self.guardian = 0
         """The guardian's pid."""
         self._memory_locked: bool | None = None
-        """None for a guardian of an earlier release."""
-
-    def stops_in_order(self) -> bool:
-        """False for a guardian of an earlier release, which a reload does not replace."""
-        return self._version >= 3
+        """None for a guardian from before 0.6.0, which no reload has replaced."""
 
     def warn_unless_memory_locked(self, member: str) -> None:
         if self._memory_locked:
@@ -242,10 +237,6 @@ class GuardianClient:
 
         The message has been written to the guardian's socket when this returns.
         """
-        if state is not None and self._version == 1:
-            # Given the pid, a version 1 guardian kills a hung agent and then blocks on a stalled
-            # log.
-            state = {key: value for key, value in state.items() if key != "agent"}
         self._set("bequest", {"bequest": state})
 
     def set_exit_report(self, exit_report: dict[str, Any] | None) -> None:
@@ -307,7 +298,7 @@ class GuardianClient:
             if line:
                 stored: dict[str, Any] = json.loads(line)["held"]
                 self.guardian = stored["guardian"]
-                self._connected, self._version = True, stored.get("version", 1)
+                self._connected = True
                 self._memory_locked = stored.get("memory_locked")
                 self._ids = itertools.count(max(next(self._ids), stored["last"] + 1))
                 return reader, stored

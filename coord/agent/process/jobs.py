@@ -14,8 +14,7 @@ from coord.agent.process.deadline import NS_PER_MS, Due, KillDeadline, Reading
 from coord.core.pauses import HostOffset
 
 VERSION = 3
-"""The protocol version. Version 1 guardians, which send none, write to their log between killing a
-hung agent and killing the program. Version 3 has added `Job.ordered`."""
+"""The protocol version. An agent of 0.7.0 reads it after a rollback."""
 RETRY_MS = 5
 """The poll interval while processes are being killed, because they may fork meanwhile."""
 ADOPTED_MS = 50

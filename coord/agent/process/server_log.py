@@ -19,7 +19,7 @@ from coord.system.logqueue import LINE_MAX
 from coord.system.threads import NoThread, start_thread
 
 RELAY_VARIABLE: Final = "COORD_RELAY_LOG"
-"""The variable by which the agent asks for the relay. Older guardians ignore it."""
+"""The variable by which the agent asks for the relay."""
 _LABEL: Final = re.compile(
     rb"(?<![\w\x80-\xff])([A-Z\x80-\xff]+)[ )]?:  |\[(Note|System|Warning|ERROR)\] "
 )

@@ -376,7 +376,7 @@ class Supervisor:
                 work.set_addresses(Addresses.PRESENT if work.promoted else Addresses.REMOVING)
         if handoff.began:
             attempt = self._attempt = Attempt(handoff.working, followed=handoff.followed)
-            # Agents of all releases save this state before they begin a promotion.
+            # An agent saves this state before it begins a promotion.
             promoting = handoff.working is not None and handoff.ready and not handoff.serving
             attempt.unknown_promotion = unknown_promotion or promoting
             self._started_ms = now

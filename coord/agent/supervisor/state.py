@@ -230,7 +230,7 @@ class SupervisorHandoff:
     serving: bool
     """The work was in `Stage.SERVING`."""
     undemoted: bool
-    """on_demote has yet to run for the grant. Only agents of earlier releases read it."""
+    """on_demote has yet to run for the grant. No agent reads it, but 0.7.0 requires the key."""
     followed: str | None
     """See `Attempt.followed`. None while on_standby runs, so that the next agent repeats it."""
     failures: int

@@ -35,15 +35,6 @@ def test_a_setting_is_pending_until_the_session_or_the_program_starts_again():
     assert third.describe() == ""
 
 
-@pytest.mark.parametrize("new_guardian", [True, False])
-def test_the_stop_mode_is_pending_after_an_upgrade_until_a_guardian_applies_it(new_guardian):
-    earlier = PendingSettings(OLD, None).to_json()
-    pending = PendingSettings(OLD | {"process.stop_mode": "main"}, earlier, lambda: new_guardian)
-    assert pending.describe() == "process.stop_mode (group -> main)"
-    pending.program_started()
-    assert [one.agent for one in pending.to_proto()] == ([] if new_guardian else [True])
-
-
 @pytest.mark.slow
 async def test_reload_names_the_keys_that_need_a_restart(agent_group, tmp_path):
     async with agent_group() as group:
