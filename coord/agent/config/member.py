@@ -75,13 +75,17 @@ def read_member(
     """
     kind = next((kind for kind in DATABASES if kind in sections), "")
     address = table.text("address")
-    database, default = None, Program()
+    hooks = _read_hooks(sections.table("hooks"))
+    # Only a hook can tell a program that it must not work on a standby.
+    has_hooks = hooks.on_promote or hooks.on_demote or hooks.on_standby
+    database, default = None, Program(run=Run.ALWAYS if has_hooks else Run.PRIMARY)
     if kind:
         section = sections.table(kind)
         if command:
             section.error("data", "the server is the program: remove the command after '--'")
         spec = DATABASES[kind]
         default = Program(
+            run=Run.ALWAYS,
             stop_signal=spec.stop_signal,
             stop_timeout_ms=spec.stop_timeout_ms,
             start_timeout_ms=spec.start_timeout_ms,
@@ -95,7 +99,6 @@ def read_member(
     if database is not None and all(check.name != kind for check in checks):
         check = Check(name=kind, kind=CheckKind.COMMAND, timeout_ms=DefaultMs(3000), by_driver=True)
         checks = (*checks, check)
-    hooks = _read_hooks(sections.table("hooks"))
     if program.run == Run.PRIMARY and hooks.on_standby:
         sections.table("hooks").warn(
             "on_standby",
@@ -238,7 +241,7 @@ def _read_program(
         number = signal.SIGTERM
     program = Program(
         command=command,
-        run=table.choice("run", Run.ALWAYS),
+        run=table.choice("run", default.run),
         stop_mode=table.choice("stop_mode", StopMode.GROUP),
         stop_signal=number,
         stop_timeout_ms=table.duration("stop_timeout", default.stop_timeout_ms),

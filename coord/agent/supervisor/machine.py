@@ -783,6 +783,9 @@ class Supervisor:
         outdated = attempt is not None and attempt.prepared_for != self.active_grant
         if preparing and outdated and self.rules.role_specific_start:
             return self._stop("its role has changed")
+        if attempt and work is None and self._joined and not self.rules.always:
+            # It was taken over from an agent that ran it on standbys too.
+            return self._stop('this is a standby, and [process] run is not "always"')
         allowed = self._joined or (self._admission == Admission.OFFLINE and work is None)
         if now < max(self._restart_at_ms, self._retry_at_ms) or self._leaving or not allowed:
             return []

@@ -39,9 +39,30 @@ def load_member(load_config: Callable[..., AgentConfig]) -> Loader:
 def test_group_and_id_are_enough(load_member: Loader, tmp_path: Path) -> None:
     settings = load_member(MEMBER, "sleep", "1")
     assert settings.program.command == ("sleep", "1")
-    assert settings.program.run == Run.ALWAYS
+    assert settings.program.run == Run.PRIMARY
     assert settings.socket == tmp_path / "payments-a.state" / "agent.sock"
     assert socket_of(tmp_path / "agent.toml") == settings.socket
+
+
+@pytest.mark.parametrize(
+    ("settings", "run"),
+    [
+        ('[hooks]\ntimeout = "1s"', Run.PRIMARY),
+        ('[http]\nlisten = "127.0.0.1:8008"', Run.PRIMARY),
+        ('[process]\nrun = "always"', Run.ALWAYS),
+        ('[hooks]\non_promote = "true"', Run.ALWAYS),
+        ('[hooks]\non_demote = "true"', Run.ALWAYS),
+        ('[hooks]\non_standby = "true"', Run.ALWAYS),
+    ],
+)
+def test_only_a_program_with_a_hook_runs_on_standbys_by_default(load_member, settings, run):
+    assert load_member(f"{MEMBER}{settings}\n", "sleep", "1").program.run == run
+
+
+def test_a_database_runs_on_standbys_without_hooks(load_member, tmp_path):
+    (tmp_path / "password").write_text("secret\n")
+    database = 'address = "10.0.0.1:5432"\n[postgres]\ndata = "data"\npassword_file = "password"\n'
+    assert load_member(MEMBER + database).program.run == Run.ALWAYS
 
 
 def test_drillable_is_off_by_default(load_member: Loader) -> None:
@@ -131,7 +152,7 @@ id = "a"
 address = "10.0.0.1:9001"
 [member.process]
 command = "sleep 1"
-run = "primary"
+run = "always"
 [[member.check]]
 kind = "process"
 [[member]]
@@ -148,8 +169,8 @@ def test_several_members_have_separate_settings(
     config = load_config(SEVERAL)
     payments, mail = config.members
     assert (payments.name, mail.name) == ("payments/a", "mail/a")
-    assert payments.program.run == Run.PRIMARY
-    assert mail.program.run == Run.ALWAYS
+    assert payments.program.run == Run.ALWAYS
+    assert mail.program.run == Run.PRIMARY
     assert (len(payments.checks), len(mail.checks)) == (1, 0)
     assert payments.member.endpoints == mail.member.endpoints == ("127.0.0.1:7101",)
     assert payments.state != mail.state

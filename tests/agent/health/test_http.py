@@ -151,7 +151,8 @@ async def test_haproxy_follows_a_failover(agent_group, ports, tmp_path):
     async with agent_group() as agents:
         for number, role, port, http in ((1, "primary", *rest[:2]), (2, "standby", *rest[2:])):
             program = (sys.executable, "-ISc", NAME_SERVER, str(port))
-            agent = await agents.agent(f"db-{number}", listen(http), *program)
+            settings = f'[process]\nrun = "always"\n{listen(http)}'
+            agent = await agents.agent(f"db-{number}", settings, *program)
             await agent.until(role=role)
             config = config.replace(
                 f"10.0.0.1{number}:5432 check port 8008", f"127.0.0.1:{port} check port {http}"

@@ -196,7 +196,7 @@ async def test_programs_that_run_only_under_a_slot_move_once_and_at_the_given_ti
 
 async def test_a_restart_stops_at_a_member_that_does_not_come_back(agent_group):
     async with agent_group() as agents:
-        settings = "[process]\nrestarts = 0\n"
+        settings = '[process]\nrun = "always"\nrestarts = 0\n'
         a = await start(agents, "a", settings, role="primary")
         b = await start(agents, "b", settings)
         before = await a.status()

@@ -143,6 +143,25 @@ def test_a_reload_may_add_or_remove_on_demote(added):
     assert successor.demoted(harness.now, FIRST) == [expected]
 
 
+@pytest.mark.parametrize("ready", [True, False])
+@pytest.mark.parametrize("is_primary", [True, False])
+def test_a_reload_to_run_primary_stops_only_a_standbys_program(is_primary, ready):
+    checks = {"it": CheckRule()}
+    harness = primary(checks=checks) if is_primary else Harness(checks=checks)
+    harness.do("started")
+    harness.do("checked", "it", ready)
+    harness.supervisor.rules = Rules(always=False, checks=checks)
+    harness.supervisor = resumed(harness)
+    assert harness.do("tick") == []
+    if is_primary:
+        assert harness.do("promoted", FIRST) + harness.do("joined") == []
+        assert harness.do("demoted", FIRST) == [Stop("it is no longer primary")]
+    else:
+        assert [type(action) for action in harness.do("joined")] == [Stop]
+        assert harness.exit() + harness.wait(60_000) == []
+        assert (harness.supervisor.role, harness.supervisor.not_ready) == ("standby", "")
+
+
 def test_the_next_agent_waits_for_a_program_that_is_still_starting():
     harness = primary(always=False, checks={"it": CheckRule()})
     harness.supervisor = resumed(harness)

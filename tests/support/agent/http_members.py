@@ -26,7 +26,7 @@ async def start_http_agent(agents, name, port, place=None):
     home.mkdir(exist_ok=True)
     (home / "agent.toml").write_text(
         f'[member]\ngroup = "{agents.group}"\nid = "{name}"\n{address}\n'
-        f'[agent]\nstate = "state"\n[[check]]\nkind = "tcp"\n{address}\n'
+        f'[agent]\nstate = "state"\n[process]\nrun = "always"\n[[check]]\nkind = "tcp"\n{address}\n'
     )
     process = await spawn(
         *((place or Place()).enter),
