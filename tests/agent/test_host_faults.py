@@ -66,6 +66,29 @@ async def test_any_one_process_fences_while_the_log_is_blocked(
     agents.check()
 
 
+async def test_the_kernel_fences_if_all_processes_of_the_agent_are_stopped(agent_group, is_alive):
+    async with agent_group("2s") as agents:
+        worker = (sys.executable, "-ISc", WRITER, str(agents.book))
+        first = await agents.agent("a", PRIMARY_ONLY, "sh", "-c", '"$@" & wait', "sh", *worker)
+        await eventually(agents.has_output)
+        second = await agents.agent("b", PRIMARY_ONLY)
+        await second.until(role="standby")
+        state = await first.until(role="primary")
+        stopped = (first.process.pid, state["agent"], state["guardian"])
+        worker_pid = agents.entries()[-1][1]
+        try:
+            for pid in stopped:
+                os.kill(pid, signal.SIGSTOP)
+            await eventually(lambda: any(term > state["term"] for term, *_ in agents.entries()))
+            assert not is_alive(worker_pid)
+        finally:
+            for pid in stopped:
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGCONT)
+        await first.until(role="standby")
+    agents.check()
+
+
 async def test_a_copy_of_the_state_directory_does_not_affect_the_primary(agent_group, is_alive):
     async with agent_group() as agents:
         first = await agents.agent("a", PRIMARY_ONLY)

@@ -110,6 +110,15 @@ class KillDeadline:
         """How long the guardian may sleep before it calls `due` again; None after the deadline."""
         return None if self.passed(now) else min(self.left_ms(now), POLL_MAX_MS)
 
+    def kill_timer_ns(self, now: Reading) -> int | None:
+        """When the kernel kills a guardian that has not acted, as a reading of CLOCK_BOOTTIME. That
+        is halfway from the backstop to the end of the lease. None without a margin, in which a
+        guardian could act."""
+        if not self.margin_ms:
+            return None
+        # No timer runs on the raw clock, which may be closer to the deadline.
+        return now[0] + (self.left_ms(now) + self.margin_ms * 3 // 4) * NS_PER_MS
+
     def backstop(self, now: Reading) -> "KillDeadline":
         """When parent and agent stop relying on the guardian, and kill the program themselves."""
         start, ms = (now, SILENCE_MS) if self.passed(now) else (self.at, self.margin_ms // 2)

@@ -11,7 +11,9 @@ agent shortly before the deadline, so that the parent replaces it.
 
 The logic is in `jobs.py`. This module does the I/O, and blocks only in its one `poll`, and
 briefly for the thread that reads the host clock. Its memory is locked, so that a kill waits for no
-disk on a host that is short of memory. It must therefore import nothing after its start.
+disk on a host that is short of memory. It must therefore import nothing after its start. If it is
+late all the same, the parent or the agent kills it with its program, or else the kernel does
+(`kernel_kill.py`).
 
 The guardian runs without site-packages. It keeps running during an upgrade, so the keys of its
 protocol must stay the same between releases. Messages are lines of JSON; `->` is from the agent:
@@ -61,6 +63,7 @@ from coord.agent.process import procfs, stop_order
 from coord.agent.process.cgroup import Cgroup
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.jobs import Jobs
+from coord.agent.process.kernel_kill import GroupKiller, KillTimer, group_has_ended
 from coord.agent.process.linux import (
     become_subreaper,
     describe_exit,
@@ -84,6 +87,8 @@ from coord.system.memory import drop_unit_protection, lock_memory, lock_used_mem
 LINE_MAX = 1 << 20
 NOT_RUN = 127
 """The exit code of a child whose exec failed."""
+GROUPS_MAX = 32
+"""Further hooks and checks get no `GroupKiller`, in case each run leaves a process behind."""
 RESEND_MS = 50
 FLUSH_S = 0.25
 OUTPUT_MARKER = "output: "
@@ -119,6 +124,14 @@ class Guardian:
         self._armed: KillDeadline | None = None
         self._unsent = False
         """`_armed` has yet to be sent, because the parent's socket buffer was full."""
+        self._killers: dict[GroupKiller, int] = {}
+        """With the pid of the guarded child whose process group each kills. One outlasts its child
+        if that leaves other processes in the group, as a hook may."""
+        self._kill_timer: KillTimer | None = None
+        try:
+            self._kill_timer = KillTimer()
+        except OSError as error:
+            log(f"cannot create a timer, so the kernel will not act for a late guardian: {error}")
         self._memory_locked = lock_memory()
 
     def serve(self) -> dict[str, Any] | None:
@@ -223,6 +236,12 @@ class Guardian:
             self._agent.close()
             self._agent, self._received = None, b""
 
+    def _close_unused_killers(self) -> None:
+        for killer, child in list(self._killers.items()):
+            if group_has_ended(child):
+                killer.close()
+                del self._killers[killer]
+
     # ---- jobs.JobHost ----
 
     now = staticmethod(steady_ns)
@@ -235,14 +254,26 @@ class Guardian:
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         errors = self._server_log.descriptor() if RELAY_VARIABLE in env else 2
-        if not main:  # Without a descriptor, it would look like a check that has run and failed.
-            os.close(os.open(os.devnull, os.O_RDONLY))
-        if pid := fork():
+        self._close_unused_killers()
+        killer = GroupKiller() if guarded and (main or len(self._killers) < GROUPS_MAX) else None
+        try:
+            if not main:  # Without a descriptor, it would look like a check that has failed.
+                os.close(os.open(os.devnull, os.O_RDONLY))
+            pid = fork()
+        except OSError:
+            if killer:
+                killer.close()
+            raise
+        if pid:
+            if killer:
+                self._killers[killer] = pid
             return pid
         own_errors = 2
         try:
             os.setsid()
             die_with_parent(self.pid)
+            if killer:
+                killer.attach()
             if guarded:
                 self._cgroup.enter()
             reset_signals()
@@ -286,6 +317,10 @@ class Guardian:
         if self._agent is not None:
             with suppress(OSError):  # The agent is dead or frozen; the deadline still applies.
                 self._agent.send(json.dumps(event).encode() + b"\n")
+
+    def set_kill_timer(self, boot_ns: int | None) -> None:
+        if self._kill_timer is not None:
+            self._kill_timer.set(boot_ns)
 
     def arm(self, deadline: KillDeadline | None) -> None:
         # Repeated after the deadline, which shows the parent that this process still works.

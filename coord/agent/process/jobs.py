@@ -69,6 +69,9 @@ class JobHost(Protocol):
     def arm(self, deadline: KillDeadline | None) -> None:
         """Informs the parent of the deadline; None while nothing runs under one."""
 
+    def set_kill_timer(self, boot_ns: int | None) -> None:
+        """Has the kernel kill the guardian and its jobs at that time; None cancels that."""
+
     def log(self, text: str) -> None: ...
 
 
@@ -219,6 +222,8 @@ class Jobs:
         ended = not self._leftovers and all(job.spared for job in self._jobs.values())
         if ended and (due.kill_program or self.abandoned):
             self._run_cleanup()
+        # After the kill, the timer would reach no further process, and could prevent the cleanup.
+        self._set_kill_timer(None if ended or due.kill_program else self._deadline)
         self._host.arm(None if ended else self._deadline)
         self.finished = self.abandoned and ended and not self._jobs
 
@@ -315,6 +320,7 @@ class Jobs:
                 result = "not started: the lease is about to end"
                 self._host.send({"ended": job.name, "how": result})
                 return
+            self._set_kill_timer(self._deadline)
             self._host.arm(self._deadline)
         try:
             job.pid = self._host.spawn(
@@ -406,6 +412,9 @@ class Jobs:
             grace_ms = min(deadline.grace_ms, self._resumed_with_ms // 2)
             deadline = replace(deadline, grace_ms=grace_ms)
         return deadline.due(now, agent_connected=self._connected)
+
+    def _set_kill_timer(self, deadline: KillDeadline | None) -> None:
+        self._host.set_kill_timer(deadline.kill_timer_ns(self._host.now()) if deadline else None)
 
     def _after(self, ms: int) -> int:
         return self._host.now()[0] + ms * NS_PER_MS

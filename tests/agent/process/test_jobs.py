@@ -57,6 +57,41 @@ def test_without_an_agent_the_stop_signal_comes_at_the_grace_period_and_then_the
     assert first_ms == {signal.SIGTERM: 600, signal.SIGCONT: 600, signal.SIGKILL: 1000}
 
 
+def kill_timer_ms(host):
+    (at_ns,) = host.set_kill_timer.call_args.args
+    return at_ns and at_ns // NS_PER_MS
+
+
+def test_the_kill_timer_is_between_the_backstop_and_the_end_of_the_lease(host, jobs):
+    for at_ms in (1000, 5000, 2000):
+        deadline = KillDeadline((at_ms * NS_PER_MS,) * 2, margin_ms=100)
+        jobs.handle(deadline.to_message())
+        jobs.step()
+        assert deadline.backstop((0, 0)).left_ms((0, 0)) < kill_timer_ms(host) < at_ms + 100
+    host.now.return_value = (500 * NS_PER_MS, 900 * NS_PER_MS)  # A time daemon slows the first.
+    jobs.step()
+    assert kill_timer_ms(host) == 1675
+
+
+def test_the_kill_timer_is_set_before_a_process_starts(host):
+    jobs = Jobs(host)
+    jobs.handle(KillDeadline((DEADLINE_NS, DEADLINE_NS), margin_ms=100).to_message())
+    jobs.step()
+    assert kill_timer_ms(host) is None
+    host.spawn.side_effect = lambda *_, **__: timers.append(kill_timer_ms(host))
+    timers = []
+    jobs.handle(RUN | {"run": 1, "main": True})
+    assert timers == [1075]
+
+
+def test_the_kill_timer_ends_with_the_kill_although_the_program_is_slow_to_exit(host, jobs):
+    jobs.handle(KillDeadline((DEADLINE_NS, DEADLINE_NS), margin_ms=100).to_message())
+    host.now.return_value, host.orphans.return_value = (DEADLINE_NS, DEADLINE_NS), [PID]
+    jobs.step()
+    host.signal_group.assert_called_with(PID, signal.SIGKILL)
+    assert kill_timer_ms(host) is None
+
+
 def test_a_program_has_not_ended_while_its_descendants_are_unknown(host, jobs):
     host.reap.return_value, host.orphans.return_value = {PID: "exit code 0"}, None
     jobs.step()

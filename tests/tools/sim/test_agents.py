@@ -51,6 +51,15 @@ def test_the_guardian_kills_the_program_of_an_isolated_frozen_agent(sim):
     assert primary(sim) is not member
 
 
+def test_the_kernel_kills_the_program_if_all_processes_of_the_agent_are_frozen(sim):
+    member = primary(sim)
+    member.freeze(machine=False)
+    member.guardian.process.freeze()
+    member._parent.freeze()
+    wait(sim, 5000)
+    assert primary(sim) is not member
+
+
 def test_an_agent_killed_while_starting_the_program_does_not_cause_a_second_copy(sim):
     member = primary(sim)
     member.kernel.link_delay_ms = 50

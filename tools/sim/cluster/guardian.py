@@ -13,6 +13,9 @@ from tools.sim.cluster.member import SimMember
 from tools.sim.cluster.programs import Programs
 from tools.sim.env.kernel import Handle, SimLoop, current
 
+RESUME_POLL_US = 10_000
+"""How often the kill timer looks whether its machine has resumed."""
+
 
 class GuardianSocket:
     """The socket between agent and guardian. Serves the agent as its `asyncio.StreamWriter`."""
@@ -64,6 +67,7 @@ class SimGuardian:
         self._timer: Handle | None = None
         self._armed: KillDeadline | None = None
         self._backstop: Handle | None = None
+        self._kill_timer_ns: int | None = None
         self.process.on_exit.append(self._on_exit)
 
     def connect(self) -> GuardianSocket:
@@ -123,6 +127,17 @@ class SimGuardian:
         for link in self._pending:
             link.hang_up()
 
+    def _check_kill_timer(self, boot_ns: int) -> None:
+        """Models the kernel's timer, which runs while every process is frozen."""
+        if boot_ns != self._kill_timer_ns or not self.process.alive:
+            return
+        clock, left_us = self._member.clock, (boot_ns - self.now()[0]) / 1000
+        if left_us <= 0 and not clock.suspended:
+            self.process.kill()
+        else:
+            delay_us = RESUME_POLL_US if clock.suspended else clock.true_span_us(left_us)
+            self._member.world.after(delay_us, lambda: self._check_kill_timer(boot_ns))
+
     def _child_exited(self, pid: int, status: str) -> None:
         self._exited[pid] = status
         self.process.call_soon(self._step)
@@ -179,6 +194,12 @@ class SimGuardian:
     def send(self, event: dict[str, object]) -> None:
         if (link := self._link) is not None:
             link.agent.call_soon(link.reader.feed_data, json.dumps(event).encode() + b"\n")
+
+    def set_kill_timer(self, boot_ns: int | None) -> None:
+        if boot_ns != self._kill_timer_ns:
+            self._kill_timer_ns = boot_ns
+            if boot_ns is not None:
+                self._member.world.after(0, lambda: self._check_kill_timer(boot_ns))
 
     def arm(self, deadline: KillDeadline | None) -> None:
         """Models the parent, which kills a guardian that misses its deadline."""

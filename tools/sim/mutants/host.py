@@ -70,7 +70,8 @@ def deadline_as_time_left(patches: Patches) -> None:
     fault_scale=1.5,
 )
 def log_before_kill(patches: Patches) -> None:
-    """Also removes the parent's and the agent's backstop, which would kill such a guardian."""
+    """Also removes the backstops and the kernel's timer, which would kill such a guardian."""
+    patches.replace(KillDeadline, "kill_timer_ns", lambda self, now: None)
     patches.replace(SimGuardian, "log", lambda self, text: current().kernel.write_log())
     patches.replace(KillDeadline, "backstop", lambda self, now: KillDeadline((1 << 62, 1 << 62)))
 
