@@ -53,6 +53,8 @@ class LockRequest:
     """Whether to wait while other members hold all slots."""
     wait_timeout_ms: int | None
     create: bool
+    lease_ms: int
+    """In a temporary group. With 0, the nodes choose it."""
     min_hold_ms: int
     join_timeout_ms: int
     stop_timeout_ms: int
@@ -128,6 +130,8 @@ class LockedCommand:
         request_lock(
             self._member, wait=request.wait, create=request.create, min_hold_ms=request.min_hold_ms
         )
+        if request.lease_ms:
+            self._member._open_request.lease.FromMilliseconds(request.lease_ms)
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None
         self._grant: Grant | None = None

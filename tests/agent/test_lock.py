@@ -150,6 +150,39 @@ async def test_the_tree_is_dead_before_a_killed_or_frozen_coordctl_loses_the_lea
         assert (await finish(process))[:2] == (76, "")
 
 
+async def test_the_kernel_ends_the_command_if_coordctl_and_its_guardian_are_stopped(
+    cluster, coordctl, is_alive
+):
+    group = cluster.group(SHORT)
+    process = await coordctl("lock", group, "--", "sh", "-c", STUBBORN.replace("setsid ", ""))
+    *tree, guardian = await read_pids(process)
+    process.send_signal(signal.SIGSTOP)
+    os.kill(guardian, signal.SIGSTOP)
+    try:
+        async with coord.Member(group, "next", endpoints=cluster.endpoints) as successor:
+            await asyncio.wait_for(successor.until_primary(), TIMEOUT_S)
+            assert not any(map(is_alive, tree))
+    finally:
+        process.send_signal(signal.SIGCONT)
+        with suppress(ProcessLookupError):
+            os.kill(guardian, signal.SIGCONT)
+    assert (await finish(process))[:2] == (76, "")
+
+
+async def test_a_temporary_group_gets_the_lease_that_is_named(cluster, coordctl):
+    options = ("--create", "--lease", "23s")
+    process = await coordctl("lock", "nightly", *options, "--", "sh", "-c", "echo $$; read line")
+    await read_pids(process)
+    _, members, _ = await finish(await coordctl("-o", "json", "status", "nightly"))
+    assert '"lease": "23s"' in members
+    assert (await finish(process, b"\n"))[0] == 0
+
+    too_long = await coordctl("lock", "nightly", "--create", "--lease", "24h", "--", "echo", "ran")
+    code, stdout, stderr = await finish(too_long)
+    assert (code, stdout) == (3, "")
+    assert "lease_max" in stderr
+
+
 async def test_the_tree_is_killed_with_its_guardian(cluster, coordctl, is_alive):
     process = await coordctl("lock", cluster.group(LONG), "--", "sh", "-c", STUBBORN)
     *tree, guardian = await read_pids(process)

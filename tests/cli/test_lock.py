@@ -21,6 +21,8 @@ def restore_sigint():
         ((), 2, "after '--'"),
         (("sort", "-o", "json"), 2, "after '--'"),
         (("--", "echo", "x" * 200_000), 2, "longer than"),
+        (("--lease", "30s", "--", "true"), 2, "needs --create"),
+        (("--create", "--lease", "0s", "--", "true"), 2, "--lease"),
         (("--", "no-such-program"), 127, "command not found"),
         (("--", ""), 127, "command not found"),
         (("--", "./text"), 126, "not an executable file"),

@@ -47,6 +47,12 @@ COMMAND_BYTES_MAX = 160 << 10
     "--create", is_flag=True, help="If there is no such group, use a temporary one of that name."
 )
 @duration_option(
+    "--lease",
+    type=parse_timeout,
+    help="With --create: the lease in a temporary group. A longer one outlasts longer outages, but "
+    "blocks the lock for longer after a crash. By default 15s, or lease_default if that is longer.",
+)
+@duration_option(
     "--min-hold",
     type=parse_timeout,
     help="Nobody else gets the lock until this long after this run did, even if it ends sooner.",
@@ -64,6 +70,7 @@ def lock(
     command: tuple[str, ...],
     no_wait: bool,
     create: bool,
+    lease: int | None,
     min_hold: int | None,
     stop_timeout: int,
     no_discover: bool,
@@ -79,7 +86,8 @@ def lock(
 
     The command and all its descendants are dead before the lease ends, even if coordctl is killed
     or frozen, or no node is reachable. The command is never restarted. On a host that is short of
-    memory, the kill can come late unless coordctl may lock 64 MiB: see `ulimit -l`.
+    memory, those that have left its process group can be killed late unless coordctl may lock 64
+    MiB: see `ulimit -l`.
 
     It inherits stdin, stdout and stderr, but no controlling terminal. It gets the fencing token in
     COORD_TERM, and the agent's other variables. SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and
@@ -103,9 +111,14 @@ def lock(
         raise click.UsageError("coordctl lock needs Linux to stop the command in time.")
     from coord.agent.lock import Exited, LockedCommand, LockRequest, Lost, NotAcquired, Outcome
     from coord.core.locks import MIN_HOLD_MAX_MS
+    from coord.core.spec import LEASE_MIN_MS
 
     if min_hold and min_hold > MIN_HOLD_MAX_MS:
         raise click.BadParameter("it must be at most 7 days.", param_hint="--min-hold")
+    if lease is not None and not create:
+        raise click.UsageError("--lease needs --create. A permanent group has its own lease.")
+    if lease is not None and lease < LEASE_MIN_MS:
+        raise click.BadParameter(f"it must be at least {LEASE_MIN_MS}ms.", param_hint="--lease")
     check_command(command, settings.args)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     cluster, slots, holders = read_group(settings, group, create)
@@ -124,6 +137,7 @@ def lock(
         environment=INHERITED_ENVIRONMENT,
         wait=not no_wait,
         create=create,
+        lease_ms=lease or 0,
         min_hold_ms=min_hold or 0,
         wait_timeout_ms=timeout_ms if no_wait or "timeout" in settings.explicit else None,
         join_timeout_ms=timeout_ms,
