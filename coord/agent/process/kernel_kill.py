@@ -14,9 +14,9 @@ import fcntl
 import os
 import signal
 import socket
-import time
 from typing import Final
 
+CLOCK_BOOTTIME: Final = 7
 SIGEV_SIGNAL: Final = 0
 TIMER_ABSTIME: Final = 1
 
@@ -41,7 +41,7 @@ class KillTimer:
         self._set_time = library.timer_settime
         self._id = ctypes.c_void_p()
         event = _SignalEvent(number=signal.SIGKILL, notify=SIGEV_SIGNAL)
-        if library.timer_create(time.CLOCK_BOOTTIME, ctypes.byref(event), ctypes.byref(self._id)):
+        if library.timer_create(CLOCK_BOOTTIME, ctypes.byref(event), ctypes.byref(self._id)):
             raise OSError(number := ctypes.get_errno(), os.strerror(number))
 
     def set(self, boot_ns: int | None) -> None:
