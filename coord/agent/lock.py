@@ -53,6 +53,8 @@ class LockRequest:
     """Whether to wait while other members hold all slots."""
     wait_timeout_ms: int | None
     create: bool
+    lease_ms: int
+    """In a temporary group. With 0, the nodes choose it."""
     min_hold_ms: int
     join_timeout_ms: int
     stop_timeout_ms: int
@@ -128,6 +130,8 @@ class LockedCommand:
         request_lock(
             self._member, wait=request.wait, create=request.create, min_hold_ms=request.min_hold_ms
         )
+        if request.lease_ms:
+            self._member._open_request.lease.FromMilliseconds(request.lease_ms)
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None
         self._grant: Grant | None = None
@@ -219,9 +223,6 @@ class LockedCommand:
                 term_of=member.term,
             )
         )
-        # Nodes below feature level 8 do not refuse a lock that is held.
-        if not self._request.wait and len(self._holders()) >= self._request.slots:
-            self._give_up()
 
     def _on_exit(self, ended: asyncio.Future[ExitStatus]) -> None:
         self._check_deadline()

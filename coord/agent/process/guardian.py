@@ -11,22 +11,23 @@ agent shortly before the deadline, so that the parent replaces it.
 
 The logic is in `jobs.py`. This module does the I/O, and blocks only in its one `poll`, and
 briefly for the thread that reads the host clock. Its memory is locked, so that a kill waits for no
-disk on a host that is short of memory. It must therefore import nothing after its start.
+disk on a host that is short of memory. It must therefore import nothing after its start. If it is
+late all the same, the parent or the agent kills it with its program, or else the kernel does
+(`kernel_kill.py`).
 
 The guardian runs without site-packages. It keeps running during an upgrade, so the keys of its
 protocol must stay the same between releases. Messages are lines of JSON; `->` is from the agent:
 
     -> {"run": ID, "argv": [...], "env": {...}, "main": bool, "spared": bool, "stop": [signal, ms],
         "tree": bool, "ordered": bool}
-          see `jobs.Job` for the last two keys, which older guardians ignore
+          see `jobs.Job` for the last two keys
     -> {"stop": ID}          send the stop signal, then SIGKILL after `ms`
     -> {"signal": ID, "number": N}
-          forward a signal. If the first process then exits, the others get `ms` to stop. Older
-          guardians ignore the message.
+          forward a signal. If the first process then exits, the others get `ms` to stop.
     -> {"fuse": [boot_ns, raw_ns], "margin_ms": N, "grace_ms": N, "host": [name, [low, high]]}
           the kill deadline (system.steady_ns), or null. The lease expires `margin_ms` later.
           Without an agent, the program gets the stop signal `grace_ms` earlier. "host" is the host
-          clock and its offset (see `KillDeadline`), or null. Older guardians ignore that key.
+          clock and its offset (see `KillDeadline`), or null.
     -> {"will": {"argv", "env", "patience_ms"}}
           the cleanup command and its timeout, or null. It runs once all processes have exited
           because the deadline passed or the agent was lost.
@@ -37,16 +38,14 @@ protocol must stay the same between releases. Messages are lines of JSON; `->` i
     <- {"held": {"bequest", "fuse", "margin_ms", "host", "epitaph", "main": [ID, PID], "how",
                  "last": ID, "guardian": PID, "version": N, "memory_locked": bool}}
           the first message: what the previous agent stored, the running program, the last
-          program's exit status ("how") and the highest ID so far ("last"). Older guardians omit
-          the last key, and lock nothing.
+          program's exit status ("how") and the highest ID so far ("last").
     <- {"enforced": [boot_ns, raw_ns]}     this deadline has passed, and SIGKILL was sent
     <- {"ran": ID, "pid": PID}
     <- {"ended": ID, "how": "exit code 1", "left": bool}     see `ExitStatus`; "left" is optional
 
 The "main" program counts as ended only when all of its descendants have exited. Any other process
-that has to be killed is killed with its descendants, and ends with them; older guardians kill only
-its process group. "spared" processes are demotion hooks: the deadline neither kills them nor
-prevents them from starting.
+that has to be killed is killed with its descendants, and ends with them. "spared" processes are
+demotion hooks: the deadline neither kills them nor prevents them from starting.
 """
 
 import json
@@ -64,6 +63,7 @@ from coord.agent.process import procfs, stop_order
 from coord.agent.process.cgroup import Cgroup
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.jobs import Jobs
+from coord.agent.process.kernel_kill import GroupKiller, KillTimer, group_has_ended
 from coord.agent.process.linux import (
     become_subreaper,
     describe_exit,
@@ -87,6 +87,8 @@ from coord.system.memory import drop_unit_protection, lock_memory, lock_used_mem
 LINE_MAX = 1 << 20
 NOT_RUN = 127
 """The exit code of a child whose exec failed."""
+GROUPS_MAX = 32
+"""Further hooks and checks get no `GroupKiller`, in case each run leaves a process behind."""
 RESEND_MS = 50
 FLUSH_S = 0.25
 OUTPUT_MARKER = "output: "
@@ -98,7 +100,7 @@ EXIT_REPORT_VARIABLE = "COORD_EPITAPH"
 """Passes the exit report to `python -m coord.agent.last_word`. The name is permanent."""
 PROTECTED_VARIABLE = "COORD_PROTECTED"
 """With this in its environment, a process of coord's own keeps the agent's protection from a
-shortage of memory. Older guardians ignore it."""
+shortage of memory."""
 
 
 class Guardian:
@@ -122,6 +124,14 @@ class Guardian:
         self._armed: KillDeadline | None = None
         self._unsent = False
         """`_armed` has yet to be sent, because the parent's socket buffer was full."""
+        self._killers: dict[GroupKiller, int] = {}
+        """With the pid of the guarded child whose process group each kills. One outlasts its child
+        if that leaves other processes in the group, as a hook may."""
+        self._kill_timer: KillTimer | None = None
+        try:
+            self._kill_timer = KillTimer()
+        except OSError as error:
+            log(f"cannot create a timer, so the kernel will not act for a late guardian: {error}")
         self._memory_locked = lock_memory()
 
     def serve(self) -> dict[str, Any] | None:
@@ -226,6 +236,12 @@ class Guardian:
             self._agent.close()
             self._agent, self._received = None, b""
 
+    def _close_unused_killers(self) -> None:
+        for killer, child in list(self._killers.items()):
+            if group_has_ended(child):
+                killer.close()
+                del self._killers[killer]
+
     # ---- jobs.JobHost ----
 
     now = staticmethod(steady_ns)
@@ -238,14 +254,26 @@ class Guardian:
 
     def spawn(self, argv: list[str], env: dict[str, str], *, guarded: bool, main: bool) -> int:
         errors = self._server_log.descriptor() if RELAY_VARIABLE in env else 2
-        if not main:  # Without a descriptor, it would look like a check that has run and failed.
-            os.close(os.open(os.devnull, os.O_RDONLY))
-        if pid := fork():
+        self._close_unused_killers()
+        killer = GroupKiller() if guarded and (main or len(self._killers) < GROUPS_MAX) else None
+        try:
+            if not main:  # Without a descriptor, it would look like a check that has failed.
+                os.close(os.open(os.devnull, os.O_RDONLY))
+            pid = fork()
+        except OSError:
+            if killer:
+                killer.close()
+            raise
+        if pid:
+            if killer:
+                self._killers[killer] = pid
             return pid
         own_errors = 2
         try:
             os.setsid()
             die_with_parent(self.pid)
+            if killer:
+                killer.attach()
             if guarded:
                 self._cgroup.enter()
             reset_signals()
@@ -289,6 +317,10 @@ class Guardian:
         if self._agent is not None:
             with suppress(OSError):  # The agent is dead or frozen; the deadline still applies.
                 self._agent.send(json.dumps(event).encode() + b"\n")
+
+    def set_kill_timer(self, boot_ns: int | None) -> None:
+        if self._kill_timer is not None:
+            self._kill_timer.set(boot_ns)
 
     def arm(self, deadline: KillDeadline | None) -> None:
         # Repeated after the deadline, which shows the parent that this process still works.

@@ -376,7 +376,7 @@ class Supervisor:
                 work.set_addresses(Addresses.PRESENT if work.promoted else Addresses.REMOVING)
         if handoff.began:
             attempt = self._attempt = Attempt(handoff.working, followed=handoff.followed)
-            # Agents of all releases save this state before they begin a promotion.
+            # An agent saves this state before it begins a promotion.
             promoting = handoff.working is not None and handoff.ready and not handoff.serving
             attempt.unknown_promotion = unknown_promotion or promoting
             self._started_ms = now
@@ -783,6 +783,9 @@ class Supervisor:
         outdated = attempt is not None and attempt.prepared_for != self.active_grant
         if preparing and outdated and self.rules.role_specific_start:
             return self._stop("its role has changed")
+        if attempt and work is None and self._joined and not self.rules.always:
+            # It was taken over from an agent that ran it on standbys too.
+            return self._stop('this is a standby, and [process] run is not "always"')
         allowed = self._joined or (self._admission == Admission.OFFLINE and work is None)
         if now < max(self._restart_at_ms, self._retry_at_ms) or self._leaving or not allowed:
             return []
