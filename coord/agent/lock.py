@@ -128,10 +128,12 @@ class LockedCommand:
             _tracker=tracker,
         )
         request_lock(
-            self._member, wait=request.wait, create=request.create, min_hold_ms=request.min_hold_ms
+            self._member,
+            wait=request.wait,
+            create=request.create,
+            min_hold_ms=request.min_hold_ms,
+            lease_ms=request.lease_ms,
         )
-        if request.lease_ms:
-            self._member._open_request.lease.FromMilliseconds(request.lease_ms)
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None
         self._grant: Grant | None = None

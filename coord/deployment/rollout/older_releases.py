@@ -9,6 +9,7 @@ from contextlib import closing
 from typing import Final
 
 from coord.config import Config
+from coord.core.levels import MIN_LEVEL
 from coord.deployment.host_checks import installed_version, release
 from coord.deployment.model import Host
 from coord.deployment.rollout.gate import HealthGate
@@ -16,8 +17,7 @@ from coord.deployment.rollout.site import Site, refuse
 from coord.deployment.survey import Survey, agent_status, unit_named
 
 PREVIOUS: Final = "0.7.0"
-PREVIOUS_LEVEL: Final = 14
-"""0.5.0 and 0.6.0 have it too, so only the versions tell them apart."""
+"""0.5.0 and 0.6.0 have its feature level too, so only the versions tell them apart."""
 TWO_WAYS: Final = (
     f"This release cannot run beside one before {PREVIOUS}. Either upgrade to {PREVIOUS} first, "
     "or stop all nodes, agents and routers and run this again. To stop them, run the first command "
@@ -63,9 +63,9 @@ def refuse_older_cluster(
 
 
 def _refuse_lower_level(gate: HealthGate) -> None:
-    if gate.look() and gate.read_state().feature_level < PREVIOUS_LEVEL:
+    if gate.look() and gate.read_state().feature_level < MIN_LEVEL:
         problem = (
-            f"the cluster is below feature level {PREVIOUS_LEVEL}, which it reaches once every "
+            f"the cluster is below feature level {MIN_LEVEL}, which it reaches once every "
             f"node has run {PREVIOUS}; start or remove any node that is down"
         )
         _refuse([problem])

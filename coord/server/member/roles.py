@@ -16,7 +16,6 @@ from coord.core.ids import GroupName, Handle, SlotIndex
 from coord.core.state import ROUTED_SLOT, Group, Session, Slot, State
 from coord.node.interface import Coordinator
 from coord.server.member import failsafe
-from coord.server.member.last_holders import LastHolders
 from coord.wire.api import duration_to_proto, slot_to_proto
 from coord.wire.restarts import notice_of
 
@@ -25,13 +24,7 @@ LISTED_SLOTS_MAX: Final = 16
 
 
 class RoleEncoder:
-    def __init__(
-        self,
-        coordinator: Coordinator,
-        timeout_factor: float = 1,
-        holders: LastHolders | None = None,
-    ) -> None:
-        self._holders = holders
+    def __init__(self, coordinator: Coordinator, timeout_factor: float = 1) -> None:
         self._timeout_factor = timeout_factor
         self._coordinator = coordinator
         self._indexes: dict[GroupName, _OwnerIndex] = {}
@@ -40,9 +33,6 @@ class RoleEncoder:
         """The complete roles and the log index they were read at. An ended session owns nothing."""
         message = self._encode_slots(session)
         message.mark = _compute_mark(message)
-        if self._holders and session.lock and message.owned:
-            own = message.owned[0]
-            message.previous_term = self._holders.previous_term(session.group, own.slot, own.term)
         message.session_id, message.index = session.id, self._coordinator.state.applied
         return message
 

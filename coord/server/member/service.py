@@ -30,7 +30,6 @@ from coord.limits.logs import RateLimitedLog
 from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
 from coord.server.member.decode import decode_report, decode_taken
-from coord.server.member.last_holders import LastHolders
 from coord.server.member.load import add_load, admit, heartbeat_steps
 from coord.server.member.outbox import WAITING_MAX, Outbox, WriteQueue, overflow_error
 from coord.server.member.registry import SESSIONS_MAX, StreamRegistry
@@ -97,9 +96,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         self._heartbeat_ms = heartbeat_ms
         self._waiting_max = waiting_max
         self._acks = acks or AckLatency(coordinator, clock)
-        holders = LastHolders(coordinator.state)
-        coordinator.subscribe(lambda events: holders.follow(coordinator.state, events))
-        self._roles = RoleEncoder(coordinator, coordinator.timeout_factor, holders)
+        self._roles = RoleEncoder(coordinator, coordinator.timeout_factor)
         self._write_queue = WriteQueue()
         self._reserve_ms = reserve_ms
         self._load = self._acks.load

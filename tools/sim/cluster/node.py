@@ -12,7 +12,7 @@ from coord.core.levels import MIN_LEVEL, VOUCHING_LEVEL
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import Report
 from coord.core.receipts import KEY_BYTES
-from coord.core.state import Group, Outcome, Session, Slot, State
+from coord.core.state import Group, Outcome, Session, Slot
 from coord.core.vouching import Voters
 from coord.daemon import quarantine
 from coord.engine.interface import Entry, Ready, RolledBack, StateSnapshot
@@ -27,7 +27,6 @@ from coord.node.replica import Replica, SnapshotJob
 from coord.node.vouching.exchange import Acks
 from coord.node.vouching.slow_disks import SlowDisks
 from coord.node.waiters import Waiters
-from coord.server.member.last_holders import LastHolders
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import encode_state
@@ -259,7 +258,6 @@ class SimNode:
             joins=self.identity.join_guard.joins,
         )
         addresses = dict.fromkeys((self.name, *options.nodes), self.address)
-        self.last_holders = LastHolders(State())  # The first step shows it the real state.
         self.replica = WatchedReplica(
             name=self.name,
             engine=self.engine,
@@ -463,7 +461,6 @@ class SimNode:
             self._immediate = 0
         if state.roster.epoch > self.roster.epoch:
             self.roster = state.roster
-        self.last_holders.follow(state, effects.events)
         if effects.installed:
             self.waiters.on_snapshot(state)
             self._watcher.started(self)

@@ -61,7 +61,7 @@ class SessionHandler(MemberStream):
         self._on_ack = on_ack
         self._deliver = send
         # It reads only `state`.
-        self._roles = RoleEncoder(cast(Coordinator, node.replica), holders=node.last_holders)
+        self._roles = RoleEncoder(cast(Coordinator, node.replica))
         self._expected: set[SessionId] = set()
         self._answered: dict[SessionId, SessionId] = {}
         """By original id: the id with which this stream answers the request for a session."""
