@@ -29,8 +29,8 @@ const same = (a, b) => a.id === b.id && (a.uid === b.uid || !a.uid || !b.uid)
 const restoredFrom = (a, b) => a.epoch > b.epoch && a.ancestors.some((one) => same(one, b))
 
 class Cluster {
-  constructor (group, { endpoints, credentials, token, cluster }) {
-    Object.assign(this, { group, endpoints, login: { credentials, token } })
+  constructor ({ endpoints, credentials, token, cluster }) {
+    Object.assign(this, { endpoints, login: { credentials, token } })
     this.named = cluster ? parse(cluster) : null
     this.key = JSON.stringify([[...endpoints].sort(), cluster || ''])
     // No session is opened while this is null. A single endpoint cannot disagree with another.
@@ -49,12 +49,12 @@ class Cluster {
     return metadata
   }
 
-  /** Whether a response may be used. Older nodes do not check the metadata. */
+  /** Whether a response may be used. */
   admits (header) {
     const seen = identityIn(header)
     if (!this.own.id) this._adopt(remembered.get(this.key) ?? seen)
     if (seen.id !== this.own.id) return false
-    this.own.uid ||= seen.uid // A cluster gets its UID when it is upgraded.
+    this.own.uid ||= seen.uid // A new cluster has no UID at first.
     return seen.uid === this.own.uid
   }
 
@@ -108,15 +108,11 @@ class Cluster {
 
   async _ask (endpoint) {
     const client = connect(DiscoveryService, endpoint, this.credentials)
-    const call = (method, request) => new Promise((resolve, reject) => {
-      const options = { deadline: Date.now() + ASK_MS }
-      client[method](request, this.metadata(), options, (error, reply) => error ? reject(error) : resolve(reply.header))
-    })
     try {
-      return await call('ListNodes', {})
-    } catch (error) {
-      if (error.code !== grpc.status.UNIMPLEMENTED) throw error // As in the first build of 0.1.0.
-      return await call('GetPrimary', { group: this.group, consistency: 'CONSISTENCY_LOCAL' })
+      return await new Promise((resolve, reject) => {
+        const options = { deadline: Date.now() + ASK_MS }
+        client.ListNodes({}, this.metadata(), options, (error, reply) => error ? reject(error) : resolve(reply.header))
+      })
     } finally {
       client.close()
     }

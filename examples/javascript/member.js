@@ -37,7 +37,6 @@ class Session {
     this.stopMargin = Math.min(stopMarginMs ?? lease / 4, lease / 2) // Rule 15.
     this.usable = this.lease - this.exitMargin - this.stopMargin // For work, after each heartbeat.
     this.heartbeat = Math.min(milliseconds(opened.heartbeat), this.usable / 3)
-    this.reportsServing = opened.reports_serving
     this.openedAt = now()
     this.deadline = 0 // No lease until a heartbeat is acknowledged.
     this.sequence = 0
@@ -117,7 +116,7 @@ class Member {
     this.clock = { missed: missed(), fails: false } // As of the last step.
 
     const credentials = options.credentials || grpc.credentials.createInsecure()
-    this.streams = new Streams(group, { ...options, credentials }, {
+    this.streams = new Streams({ ...options, credentials }, {
       onMessage: (message, stream) => this._receive(message, stream),
       onConnect: () => this._resend(),
       onAttempt: (stream) => this._sendHeartbeat(stream),
@@ -227,7 +226,6 @@ class Member {
       session_id: session.id,
       sequence,
       taken: term && term === this.servingTerm ? [{ slot: 0, term: String(term) }] : [],
-      reports_serving: !session.reportsServing,
       ...(at < failure.until ? { health: 'HEALTH_FAILED', detail: failure.why } : { health: 'HEALTH_HEALTHY' })
     }
     const acceptWaiting = !this.streams.attempts && at < session.endsAt

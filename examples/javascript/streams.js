@@ -20,9 +20,9 @@ class Streams {
    * `onConnect()`: there is a new main stream, so send whatever is unanswered.
    * `onAttempt(stream)`: send a heartbeat on this further stream.
    */
-  constructor (group, options, { onMessage, onConnect, onAttempt, onError, hasLease }) {
+  constructor (options, { onMessage, onConnect, onAttempt, onError, hasLease }) {
     Object.assign(this, { onMessage, onConnect, onAttempt, onError, hasLease })
-    this.cluster = new Cluster(group, options)
+    this.cluster = new Cluster(options)
     this.all = [] // The main stream, then the attempts to find a better one.
     this.next = 0 // The position of the endpoint to try next.
     this.failures = 0 // Streams that have ended since the last answer.

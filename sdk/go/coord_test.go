@@ -91,7 +91,7 @@ func (n *node) answer(request *pb.SessionRequest) []*pb.SessionResponse {
 			Metadata: map[string]string{"group": "full"}}}}}
 	case open != nil:
 		length := cmp.Or(map[string]time.Duration{"short": 3 * time.Second}[open.Group], time.Hour)
-		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Opened{Opened: &pb.Opened{SessionId: []byte(open.Group), Lock: true,
+		return []*pb.SessionResponse{{Kind: &pb.SessionResponse_Opened{Opened: &pb.Opened{SessionId: []byte(open.Group),
 			Lease: durationpb.New(length), Heartbeat: durationpb.New(50 * time.Millisecond)}}}}
 	case request.GetClose() != nil:
 		n.closes.Add(1)
@@ -242,7 +242,6 @@ func TestConcurrentLocksGetTheirOwnResults(t *testing.T) {
 		for lock, want := range map[Lock]error{
 			{Name: "g"}: errJob, {Name: "missing"}: ErrNotFound, {}: errInvalid,
 			{Name: "busy", Timeout: 200 * time.Millisecond}: context.DeadlineExceeded,
-			{Name: "g", MinHold: time.Second}:               errors.ErrUnsupported,
 		} {
 			all.Add(1)
 			go func() { defer all.Done(); expect(t, client.WithLock(t.Context(), lock, failingJob), want) }()

@@ -218,10 +218,8 @@ func (s *session) receive(now lease.Time, l *link, response *pb.SessionResponse)
 		s.joined, s.reportAt = true, 0
 		if !s.isLock() {
 			s.log(slog.LevelInfo, "joined the group", nil, "lease", opened.Lease.AsDuration())
-		} else if !opened.Lock || s.open.MinHold != nil && !opened.HasMinHold {
-			s.leave(now, false, fmt.Errorf("coord: upgrade all nodes for this lock: %w", errors.ErrUnsupported))
 		} else if got := opened.Lease.AsDuration(); got < s.open.Lease.AsDuration().Truncate(time.Millisecond) {
-			s.log(slog.LevelWarn, "the lock's Lease does not apply: set the lease of its permanent group, or upgrade all nodes", nil, "lease", got)
+			s.log(slog.LevelWarn, "the lock's Lease does not apply: set the lease of its permanent group", nil, "lease", got)
 		}
 	}
 	s.client.cluster.stayFor(s.machine.Deadline() - now)

@@ -71,7 +71,7 @@ func (s *session) attemptIfDue(now lease.Time) {
 		}
 	}
 	c.mu.Unlock()
-	// Only one stream may answer a member's Open. Older nodes give a lock only to the first.
+	// Only one stream may answer a member's Open. A lock gets the same session id on each.
 	if len(s.links) > s.round() || len(s.links) > 0 && s.machine.Opening() && !s.isLock() {
 		s.drop(s.links[0], errSilent)
 	}

@@ -529,7 +529,7 @@ async def test_a_member_leaves_its_cluster_only_for_one_restored_from_it(scripte
         stream.send(closed={"session_id": OLD, "cause": "expired"})
         await nodes.next("open")
         header = stream.node.header
-        header.cluster_uid = "b2"  # Like an older node, it ignores the metadata.
+        header.cluster_uid = "b2"  # It ignores the metadata.
         stream.send(opened=opened(NEW))
         await wait_for_output(member, "does not belong to the cluster shop/a1")
 

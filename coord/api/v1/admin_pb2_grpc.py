@@ -220,7 +220,7 @@ class AdminServiceServicer(object):
     def EndWait(self, request, context):
         """Ends the wait for primaries that may still be running, after a restore or in failsafe mode. The
         caller asserts that they have stopped. Errors: NOT_FOUND; FAILED_PRECONDITION if there is no
-        such wait, or below feature level 7.
+        such wait.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -360,7 +360,7 @@ class AdminServiceServicer(object):
     def AddNode(self, request, context):
         """Adds a node, or replaces one that has lost its disk. It joins as a learner and becomes a voter
         once it has caught up. Errors: ALREADY_EXISTS; FAILED_PRECONDITION if the cluster would lose
-        its majority, or a node's version is too old.
+        its majority.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -1,60 +1,58 @@
-"""Each scenario of an optional feature fails a client that names the feature and has it wrong."""
+"""Each scenario of an optional feature fails a copy of the Go SDK that has the feature wrong."""
 
 import shutil
-import sys
 
 import pytest
 
 from tests.support.conformance import reports
-from tests.support.releases.recordings import RELEASES
 from tools.conformance.clients import ROOT, build_go
 from tools.conformance.scenarios import SCENARIOS
 
 pytestmark = pytest.mark.slow
 
-PYTHON = ROOT / "tools/conformance/python_member.py"
-GO = ROOT / "sdk/go/internal/conformance/main.go"
-[RELEASE] = [release for release in RELEASES if release.commit == "916a991"]
-"""The Python clients use its SDK, whose locks forget their cluster and run on after a holder."""
-
-WORKS_WHILE_WAITING = {
-    "def use_lock(outer_stop: threading.Event) -> None:": """def use_lock(outer_stop):
-    if env["COORD_MEMBER"] == "b":
-        threading.Thread(target=work, args=(0, lambda: False, outer_stop)).start()"""
+SDK = ROOT / "sdk/go"
+MAIN = "internal/conformance/main.go"
+WORKS_WHILE_WAITING = """if os.Getenv("COORD_MEMBER") == "b" {
+    fmt.Println("start 0", time.Now().UnixMilli())
 }
-UNDECLARED_IDS = {
-    "env = os.environ": """env = os.environ
-coord.Member._describe_process = lambda _: f"process {os.getpid()}, not of Python"
-"""
-}
-WAITS_FOR_THE_NODES = {"log.Print(err)": "time.Sleep(1500 * time.Millisecond)"}
+switch mode {"""
+WAITS_FOR_THE_NODES = (MAIN, "log.Print(err)", "time.Sleep(1500 * time.Millisecond)")
 BROKEN = {
-    # Scenario: the executable, the replacements in its source, and a part of the finding.
-    "replaced-nodes": (PYTHON, {"tls=tls": "discover=False"}, "the third was stopped"),
-    "lock-exclusion": (PYTHON, WORKS_WHILE_WAITING, "overlapped"),
+    # Scenario: a file, a text in it, its replacement, and a part of the finding.
+    "replaced-nodes": ("client.go", "!config.OnlyEndpoints", "false", "the third was stopped"),
+    "lock-exclusion": (MAIN, "switch mode {", WORKS_WHILE_WAITING, "overlapped"),
     "lock-cancelled": (
-        PYTHON,
-        {'{"timeout_ms"': '{"track_work": False, "timeout_ms"'},
+        MAIN,
+        "return work(ctx, grant)",
+        "go work(ctx, grant); <-ctx.Done(); return nil",
         "before the work had stopped",
     ),
-    "lock-lost-answer": (PYTHON, UNDECLARED_IDS, "did not recover term"),
-    "lock-in-member": (GO, WAITS_FOR_THE_NODES, "exited with status 70"),
-    "lock-in-lock": (GO, WAITS_FOR_THE_NODES, "exited with status 70"),
-    "lock-later-holder": (PYTHON, {}, "still worked"),
-    "lock-other-cluster": (PYTHON, {}, "served by another cluster"),
+    "lock-lost-answer": (
+        "session.go",
+        "c.config.HostClock, true",
+        "c.config.HostClock, false",
+        "did not recover term",
+    ),
+    "lock-in-member": (*WAITS_FOR_THE_NODES, "exited with status 70"),
+    "lock-in-lock": (*WAITS_FOR_THE_NODES, "exited with status 70"),
+    "lock-later-holder": ("worker.go", "s.exit(out.Overdue)", "", "still worked"),
+    "lock-other-cluster": (
+        "lock.go",
+        "var random [4]byte",
+        "c.cluster.identity = identity{}; var random [4]byte",
+        "served by another cluster",
+    ),
 }
 
 
-def patched(path, replacements):
-    source = path.read_text()
-    for old, new in replacements.items():
-        assert source.count(old) == 1, old
-        source = source.replace(old, new)
-    return source
+def patched(file, old, new):
+    source = (SDK / file).read_text()
+    assert source.count(old) == 1, old
+    return source.replace(old, new)
 
 
 def test_every_optional_scenario_has_a_broken_client():
-    broken = {name for name, (path, changes, _) in BROKEN.items() if patched(path, changes)}
+    broken = {name for name, (*change, _) in BROKEN.items() if patched(*change)}
     assert broken == {name for name, scenario in SCENARIOS.items() if scenario.feature}
 
 
@@ -62,14 +60,8 @@ def test_every_optional_scenario_has_a_broken_client():
 @pytest.mark.needs("go")
 @pytest.mark.parametrize("scenario", BROKEN)
 def test_a_broken_client_fails_its_scenario(tmp_path, scenario):
-    path, replacements, text = BROKEN[scenario]
-    source = patched(path, replacements)
-    if path == GO:
-        sdk = shutil.copytree(ROOT / "sdk/go", tmp_path / "sdk")
-        (sdk / "internal/conformance/main.go").write_text(source)
-        command = build_go(sdk, tmp_path)
-    else:
-        (tmp_path / "member.py").write_text(source)
-        command = f"env PYTHONPATH={RELEASE.installed} {sys.executable} {tmp_path}/member.py"
-    [report] = reports(tmp_path, [scenario], command)
+    file, old, new, text = BROKEN[scenario]
+    sdk = shutil.copytree(SDK, tmp_path / "sdk")
+    (sdk / file).write_text(patched(file, old, new))
+    [report] = reports(tmp_path, [scenario], build_go(sdk, tmp_path))
     assert any(text in finding["text"] for finding in report["findings"]), report["findings"]

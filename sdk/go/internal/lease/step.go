@@ -145,7 +145,7 @@ func (m *Machine) sendHeartbeat(now Time) {
 	m.sequence++ // Rules 2 and 3.
 	m.sent = append(m.sent[max(0, len(m.sent)-63):], heartbeat{m.sequence, now, m.roles.GetIndex()})
 	m.lastBeat = now
-	beat := &pb.Beat{SessionId: m.id, Sequence: m.sequence, ReportsServing: m.open.ReportsServing}
+	beat := &pb.Beat{SessionId: m.id, Sequence: m.sequence}
 	beat.Health, beat.Detail = m.Backoff.health(now)
 	if now < m.Backoff.until {
 		m.beatAt = min(m.beatAt, m.Backoff.until)

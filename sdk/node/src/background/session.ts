@@ -221,21 +221,19 @@ export class Session {
     if (!machine.receive(now, response)) return
     if (response.openFailed) return this.openFailed(now, link, response.openFailed)
     this.streams.answered(link)
-    if (response.opened) this.opened(now, response.opened)
+    if (response.opened) this.opened(response.opened)
     remote.cluster.leaseEnd = Math.max(remote.cluster.leaseEnd, machine.deadline)
   }
 
-  private opened(now: number, opened: Opened__Output): void {
+  private opened(opened: Opened__Output): void {
     const lease = milliseconds(opened.lease)
     const fields = { lease: `${lease}ms` }
     this.joined = true
     this.logRefusalAt = 0
     if (!this.isLock) {
       this.log('info', 'joined the group', fields)
-    } else if (!opened.lock || (this.open.minHold && !opened.hasMinHold)) {
-      this.leave(now, new CoordError('REFUSED', 'upgrade all nodes for this lock'))
     } else if (lease < Math.floor(milliseconds(this.open.lease))) {
-      const remedy = 'set the lease of its permanent group, or upgrade all nodes'
+      const remedy = 'set the lease of its permanent group'
       this.log('warn', `the lock's leaseMs does not apply: ${remedy}`, fields)
     }
   }

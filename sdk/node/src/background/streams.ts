@@ -103,7 +103,7 @@ export class Streams {
     for (const { endpoint, connection } of links) {
       if (connection && endpoint === this.endpoint) remote.connections.retire(connection)
     }
-    // Only one stream may answer a member's Open. Older nodes give a lock only to the first.
+    // Only one stream may answer a member's Open. A lock gets the same session id on each.
     if (links.length > this.round || (repeatsOpen && !this.isLock)) this.drop(links[0]!, SILENT)
     this.attempts++
     this.attemptAt = Infinity

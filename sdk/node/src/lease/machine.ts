@@ -458,8 +458,7 @@ export class Machine {
       run.takenIn ||= sequence
       taken.push({ slot: run.slot, term: String(run.term) })
     }
-    const { reportsServing } = this.open
-    const beat = { sessionId: session.id, sequence, reportsServing, taken, ...backoff.health(now) }
+    const beat = { sessionId: session.id, sequence, taken, ...backoff.health(now) }
     this.ask({ beats: { beats: [beat] } })
   }
 

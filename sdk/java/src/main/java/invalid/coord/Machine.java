@@ -537,7 +537,7 @@ final class Machine {
     }
     out.due(now, lease.beatAt);
     var beat = Beat.newBuilder().setSessionId(lease.id).setSequence(sequence);
-    beat.setReportsServing(open.getReportsServing()).setHealth(backoff.health(now));
+    beat.setHealth(backoff.health(now));
     beat.setDetail(beat.getHealth() == Health.HEALTH_HEALTHY ? "" : backoff.reason());
     for (Run run : held()) {
       if (!run.ready || (run.takenIn != 0 && run.takenIn <= lease.committed)) {

@@ -462,23 +462,19 @@ final class Session {
     }
     streams.answered(link);
     if (response.hasOpened()) {
-      opened(now, response.getOpened());
+      opened(response.getOpened());
     }
     client.cluster.stayFor(machine.deadline() - now);
   }
 
-  private void opened(long now, Opened opened) {
+  private void opened(Opened opened) {
     joined = true;
     reportAt = 0;
     long leaseMs = Time.of(opened.getLease()) / MS;
     if (!isLock) {
       client.log.info("joined the group" + about(null) + " lease=" + leaseMs + "ms");
-    } else if (!opened.getLock() || (open.hasMinHold() && !opened.getHasMinHold())) {
-      leave(now, false, new CoordException("upgrade all nodes for this lock", null));
     } else if (leaseMs < Time.of(open.getLease()) / MS) {
-      warn(
-          "the lock's lease does not apply: "
-              + "set the lease of its permanent group, or upgrade all nodes");
+      warn("the lock's lease does not apply: set the lease of its permanent group");
     }
   }
 

@@ -135,7 +135,7 @@ final class Streams {
         client.connections.retire(old.call.connection());
       }
     }
-    // Only one stream may answer a member's Open. Older nodes give a lock only to the first.
+    // Only one stream may answer a member's Open. A lock gets the same session id on each.
     if (links.size() > discovery.round() || (unanswered && !session.isLock)) {
       drop(links.get(0), true);
     }
