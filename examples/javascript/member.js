@@ -408,11 +408,12 @@ class Member {
     }, (error) => exit(`onDemote failed, so the work may still run: ${error}`))
   }
 
-  /** Rule 13. After a freeze that outlasted the lease, it is too late for the second limit. */
+  /** Rule 13. After a pause that outlasted the lease, the work gets one stop margin. */
   _checkStop () {
     const { since, session } = this.stopping
     if (now() >= since + this.releaseTimeout) exit("the work did not stop within the group's release_timeout")
-    if (since < session.deadline && now() >= Math.max(session.exitAt, since + STEP_MS)) {
+    const grace = Math.max(STEP_MS, since < session.deadline ? 0 : session.stopMargin)
+    if (now() >= Math.max(session.exitAt, since + grace)) {
       exit("the work did not stop before the end of the lease; raise stopMarginMs or the group's lease")
     }
   }

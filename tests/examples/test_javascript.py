@@ -403,22 +403,37 @@ async def test_work_that_does_not_stop_ends_with_the_process(scripted, tmp_path)
         assert "release_timeout" in (tmp_path / "member.log").read_text()
 
 
+def advance_to(folder, seconds):
+    (folder / "next").write_text(str(seconds))
+    (folder / "next").rename(folder / "paused")
+
+
 async def test_a_member_that_is_cut_off_stops_early_and_exits_by_its_deadline(scripted, tmp_path):
     async with scripted(MISSED_BY="/proc/uptime", SLOW_STOP="1") as (nodes, member):
         stream = await promote(nodes, member, lease_ms=3_000_000)
         stream.send(roles=roles(OLD, 11, TERM, release_timeout=timedelta(hours=1)))
         stream.node.acknowledges = False
         await settled(nodes)
-
-        def advance_to(seconds):
-            (tmp_path / "next").write_text(str(seconds))
-            (tmp_path / "next").rename(tmp_path / "paused")
-
-        advance_to(2000)
+        advance_to(tmp_path, 2000)
         assert await wait_for_output(member, "demoted") == TERM
-        advance_to(2700)
+        advance_to(tmp_path, 2700)
         assert await asyncio.wait_for(member.wait(), TIMEOUT_S) == 1
         assert "raise stopMarginMs" in (tmp_path / "member.log").read_text()
+
+
+async def test_work_gets_one_stop_margin_after_a_pause_that_outlasted_the_lease(scripted, tmp_path):
+    async with scripted(MISSED_BY="/proc/uptime", SLOW_STOP="1") as (nodes, member):
+        stream = await promote(nodes, member, lease_ms=3_000_000)
+        stream.send(roles=roles(OLD, 11, TERM, release_timeout=timedelta(hours=1)))
+        stream.node.acknowledges = False
+        await settled(nodes)
+        advance_to(tmp_path, 4000)
+        assert await wait_for_output(member, "demoted") == TERM
+        advance_to(tmp_path, 4700)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(member.wait(), 0.5)
+        advance_to(tmp_path, 4750)
+        assert await asyncio.wait_for(member.wait(), TIMEOUT_S) == 1
 
 
 @pytest.mark.parametrize("clock", ["/proc/uptime", RTC])
