@@ -515,9 +515,11 @@ final class Machine {
     Urgency urgency = out.due(now, exitAt - period) ? Urgency.URGENT : Urgency.NONE;
     run.urgency = out.due(now, exitAt - period / 3) ? Urgency.CRITICAL : urgency;
     // Once a pause has cost the deadline, work that has hardly run since its stop gets a moment.
+    // The successor may be running, so further pauses extend that to at most one margin in all.
     boolean late = now >= run.deadline && run.ranSinceStop < min(run.margin / 3, MOMENT);
     run.lateSince = late ? min(run.lateSince, now) : NEVER;
-    run.overdue = out.due(now, exitAt) && !(late && now < run.lateSince + releaseTimeout);
+    run.overdue =
+        out.due(now, exitAt) && !(late && now < run.lateSince + min(run.margin, releaseTimeout));
   }
 
   /** Records for how long the process has run since the last call, without its pauses. */

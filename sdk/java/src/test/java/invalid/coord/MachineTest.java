@@ -80,8 +80,12 @@ class MachineTest {
             9749 closed a expired >; 9749 ran 749 >; 9750 tick > exit
           a pause within the margin leaves the work a moment | 1920 tick > stop, beat 2; \
             1930 ran 10 >; 2700 tick >; 2780 ran 239 >; 2785 ran 1 > exit
-          but further pauses not more than the release timeout | 1920 tick > stop, beat 2; \
-            2700 tick >; 12699 tick > beat 3; 12700 tick > exit
+          but further pauses not more than one margin | 1920 tick > stop, beat 2; \
+            2700 tick >; 3100 ran 10 > beat 3; 3449 ran 10 >; 3450 tick > exit
+          nor more than the release timeout | 1900 roles a 6 7 hasty > beat 2; 1920 tick > stop; \
+            2700 tick >; 2799 tick > beat 3; 2800 tick > exit
+          pauses after a freeze add nothing to its margin | 9000 tick > stall, stop, beat 2; \
+            9400 ran 10 >; 9749 ran 10 >; 9750 tick > exit
           and none if the work has had its time | 1920 tick > stop, beat 2; 2170 ran 250 >; \
             2700 tick > exit
           a release follows the work and is repeated | 500 request a 7 > stop; 1000 tick > beat 2; \
