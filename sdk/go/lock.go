@@ -35,9 +35,9 @@ type Lock struct {
 	MinHold time.Duration
 	// StopMargin is as in [Member].
 	StopMargin time.Duration
-	// Lease replaces the cluster's default lease, up to its lease_max. A longer one outlasts longer
-	// outages and gives the work more time to stop, but blocks the lock for longer after a crash.
-	// It needs Create. A permanent group keeps its own lease.
+	// Lease is by default the larger of 15 s and the cluster's lease_default, and at most its
+	// lease_max. A longer one outlasts longer outages and gives the work more time to stop, but a
+	// crashed holder blocks the lock that long. It needs Create. A permanent group keeps its own.
 	Lease time.Duration
 }
 

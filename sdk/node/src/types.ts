@@ -81,9 +81,9 @@ export interface Lock {
   /** As for a member. */
   stopMarginMs?: number
   /**
-   * Replaces the cluster's default lease, up to its `lease_max`. A longer one outlasts longer
-   * outages and gives the work more time to stop, but blocks the lock for longer after a crash. It
-   * needs `create`. A permanent group keeps its own lease.
+   * By default the larger of 15 s and the cluster's `lease_default`, and at most its `lease_max`. A
+   * longer one outlasts longer outages and gives the work more time to stop, but a crashed holder
+   * blocks the lock that long. It needs `create`. A permanent group keeps its own lease.
    */
   leaseMs?: number
   /** Ends the wait, or asks the work to stop. The lock stays held until the work has. */

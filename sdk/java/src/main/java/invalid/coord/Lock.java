@@ -58,9 +58,10 @@ public final class Lock {
   }
 
   /**
-   * Replaces the cluster's default lease, up to its lease_max. A longer one outlasts longer outages
-   * and gives the job more time to stop, but blocks the lock for longer after a crash. It needs
-   * {@link #create}. A permanent group keeps its own lease.
+   * By default, the lease is the larger of 15 s and the cluster's lease_default. It is at most its
+   * lease_max. A longer one outlasts longer outages and gives the job more time to stop, but a
+   * crashed holder blocks the lock that long. It needs {@link #create}. A permanent group keeps its
+   * own lease.
    */
   public Lock lease(Duration lease) {
     long length = Math.max(Client.positive("lease", lease), Time.MS);
