@@ -9,8 +9,6 @@ const { Member } = require('./member')
 const { COORD_GROUP, COORD_MEMBER, CONFORMANCE_STOP_MS } = process.env
 let jobs
 
-console.log('supports exit-by-deadline')
-
 const member = new Member(COORD_GROUP, COORD_MEMBER, {
   ...environment,
   onError: (error) => console.error(error.message),

@@ -12,7 +12,7 @@ from tools.conformance.java import build_java
 
 ROOT = Path(__file__).resolve().parents[2]
 FEATURES = ("exit-by-deadline", "locks", "node-list")
-"""What an executable can name in its line `supports`."""
+"""What an executable can name in its line `supports`. The first is required of every client."""
 NPM_OPTIONS = ("--prefer-offline", "--no-audit", "--no-fund", "--ignore-scripts")
 NPM_OUTPUT = shutil.ignore_patterns("node_modules", "dist", "generated", "*.tgz")
 

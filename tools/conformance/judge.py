@@ -25,8 +25,6 @@ class Outcome:
     overlaps: int = 0
     terms_lost: int = 0
     failover_ms: int = 0
-    overrun_ms: int = 0
-    """How long work that hangs has run after its deadline."""
     logs: str = ""
 
 

@@ -76,21 +76,11 @@ async def inside_work(mode: str, trial: Trial) -> None:
     await trial.working(a, after=work)
 
 
-async def later_holder(trial: Trial) -> None:
+async def stuck(trial: Trial) -> None:
     a = await _start(trial, trial.member(), "wait", CONFORMANCE_STOP_MS=FOREVER_MS)
-    await trial.working(a)
-    b = trial.member()
-    b.relay.to_node = lambda request: not (request.HasField("open") and b.record.works)
-    await _start(trial, b, "cancel", CONFORMANCE_STOP_MS="0")
-    await _waiting(trial, b)
     work = await trial.renewed(a)
     a.may_exit = a.relay.cut = True
-    ending = asyncio.create_task(trial.expect_forced_end(a, work))
-    try:
-        await trial.until(lambda: b.record.works and b.record.closed, "b did not use the lock")
-        await a.relay.reconnect()
-    finally:
-        await ending
+    await trial.expect_forced_end(a, work)
 
 
 async def other_cluster(trial: Trial) -> None:

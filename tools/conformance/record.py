@@ -66,8 +66,6 @@ class Record:
         """When the first Released of a term, and the first Close of a session, arrived."""
         self.roles = Roles()
         """The latest."""
-        self.release_timeout = 0
-        """The group's, once a node has sent it."""
         self._leases: dict[bytes, float] = {}
         self._first_session_ended = False
         self._outer_sessions: set[bytes] = set()
@@ -118,8 +116,6 @@ class Record:
                         self.renewals[ack.session_id].append((now(), deadline))
             case "roles" if not self._is_unused_copy(response.roles.session_id):
                 self.roles = response.roles
-                if self.roles.HasField("release_timeout"):
-                    self.release_timeout = self.roles.release_timeout.ToMilliseconds()
                 for owned in self.roles.owned:
                     if self.roles.session_id not in self.grants.setdefault(owned.term, []):
                         self.grants[owned.term].append(self.roles.session_id)

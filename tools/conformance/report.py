@@ -35,7 +35,6 @@ def summarize(
         "overlaps": sum(outcome.overlaps for outcome in outcomes),
         "terms_lost": sum(outcome.terms_lost for outcome in outcomes),
         "longest_failover_ms": max(outcome.failover_ms for outcome in outcomes) or None,
-        "longest_overrun_ms": max(outcome.overrun_ms for outcome in outcomes),
         "findings": findings,
         "repeated": _findings(repeated),
     }
@@ -55,8 +54,6 @@ def as_text(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  terms lost to one node's fault: {summary['terms_lost']}"
     if summary["longest_failover_ms"]:
         yield f"  longest failover: {summary['longest_failover_ms']} ms"
-    if overrun := summary["longest_overrun_ms"]:
-        yield f"  work that hangs ran {overrun} ms after its deadline, when a successor can work"
     for key, label in (("repeated", "repeated"), ("findings", "FAILED")):
         for finding in summary[key]:
             rules = "".join(f", rule {rule}" for rule in finding["rules"])

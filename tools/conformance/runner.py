@@ -77,7 +77,7 @@ class Runner:
         async with AsyncExitStack() as stack:
             for trial in trials:
                 stack.push_async_callback(trial.close)
-                await trial.create_group(cluster, release_leases=scenario.release_leases)
+                await trial.create_group(cluster)
             if scenario.node_fault:
                 leader = await cluster.ready()
                 going = await _step(partial(join_at, cluster.nodes[leader].api), trials)

@@ -29,8 +29,6 @@ class Scenario:
     needs_stream: bool = False
     feature: str | None = None
     """It runs only for executables that support this. Not for one with a `node_fault`."""
-    release_leases: float | None = None
-    """The group's release timeout, in leases, unless it is the default."""
     node_fault: Callable[[Nodes, str, float], Awaitable[None]] | None = None
     """It hits the leader, for all executables at once, between `join_at` and `run`."""
 
@@ -94,7 +92,7 @@ async def stuck_work(trial: Trial) -> None:
     work = await trial.renewed(a)
     a.may_exit = a.relay.cut = True
     await _request_release(trial, a, a.record.roles.session_id, work.term)
-    await trial.expect_forced_end(a, work, by_deadline=True)
+    await trial.expect_forced_end(a, work)
 
 
 async def stuck_in_partition(trial: Trial) -> None:
@@ -366,9 +364,6 @@ SCENARIOS = {
     "lock-in-member": _with_locks(partial(locks.inside_work, "in-member")),
     # As lock-in-member, but in the work of another lock.
     "lock-in-lock": _with_locks(partial(locks.inside_work, "in-lock")),
-    # A holder is cut off, and its work hangs. Another takes and releases the lock, and the first is
-    # connected again. It must still end its work.
-    "lock-later-holder": _with_locks(locks.later_holder, ("13",), release_leases=1.5),
     # After one use, all endpoints lead to another cluster for two leases, and then back.
     "lock-other-cluster": _with_locks(locks.other_cluster, ("11",)),
     # Two processes want one lock. An operator moves it, and its next holder is cut off.
@@ -376,9 +371,6 @@ SCENARIOS = {
     # Two nodes get new names and addresses, and a lease later the third is stopped. The term must
     # survive.
     "replaced-nodes": Scenario(replaced_nodes, feature="node-list", needs_stream=True),
-    # The primary is cut off without such a request, and its work hangs. The release timeout is half
-    # a lease.
-    "stuck-in-partition": Scenario(stuck_in_partition, ("13",), release_leases=0.5),
     # Other messages arrive, but acknowledgements only after the deadline. `Released` is lost.
     "expired-lease": Scenario(expired_lease, ("4", "5", "A6"), ("1", "4"), needs_stream=True),
     # One endpoint, and later all, lead to another cluster of the same name. At last that ignores
@@ -396,6 +388,10 @@ SCENARIOS = {
     "sigterm": Scenario(sigterm, ("9", "A7")),
     # The primary is asked to release its slot and is cut off, and its work hangs.
     "stuck-work": Scenario(stuck_work, ("13",), needs_stream=True),
+    # The primary is cut off without such a request, and its work hangs.
+    "stuck-in-partition": Scenario(stuck_in_partition, ("13",)),
+    # The same happens to the holder of a lock.
+    "lock-stuck": _with_locks(locks.stuck, ("13",)),
     # The CA, the certificate and the token are replaced, and the connections break. The term must
     # survive.
     "renewed-credentials": Scenario(renewed_credentials),

@@ -24,8 +24,6 @@ PATIENCE_MS = 15_000
 POLL_S = 0.02
 JOB_INTERVAL_MS = 20
 FOREVER_MS = "3600000"
-EXIT_MS = 1000
-"""How long after the release timeout a client may begin to exit."""
 
 
 class Abandoned(Exception):
@@ -51,13 +49,9 @@ class Trial:
     def fail(self, text: str, *rules: str, certain: bool = True) -> None:
         self.outcome.findings.append(Finding(rules, text, certain))
 
-    async def create_group(
-        self, cluster: LocalCluster, suffix: str = "", release_leases: float | None = None
-    ) -> None:
+    async def create_group(self, cluster: LocalCluster, suffix: str = "") -> None:
         name = self.folder.name + suffix
         spec = {"lease": timedelta(milliseconds=self.lease)}
-        if release_leases:
-            spec["release_timeout"] = release_leases * spec["lease"]
         await administer(cluster, "CreateGroup", name=name, spec=spec)
         self.groups.append((cluster, name))
 
@@ -131,27 +125,19 @@ class Trial:
             self.fail(f"the work under term {work.term} stopped {when}", *rules, certain=False)
             raise Abandoned
 
-    async def expect_forced_end(
-        self, member: Member, work: Work, *, by_deadline: bool = False
-    ) -> None:
+    async def expect_forced_end(self, member: Member, work: Work) -> None:
         """Judges the end of work that hangs, and leaves only the time of its lease to `judge`."""
-        deadline = limit = member.record.deadline(work.term)
-        if not (by_deadline or "exit-by-deadline" in self.client.features):
-            limit += member.record.release_timeout + EXIT_MS + self.lease / 5
+        deadline = member.record.deadline(work.term)
         # The kit learns of an exit a few turns of its event loop later, and a turn can stall. So
         # the work counts only for as long as it has certainly run.
         turns = [now()] * 3
-        while not member.ended_by_force and turns[-3] < limit + self.lease / 5:
+        while not member.ended_by_force and turns[-3] < deadline + self.lease / 5:
             turns.append(now())
             await asyncio.sleep(0.005)
         end = min(work.end, turns[-3])
-        self.outcome.overrun_ms = overrun = max(0, round(end - deadline))
-        if end > limit:
-            text = (
-                f"{member.name}, under term {work.term}, still worked {overrun} ms after its "
-                f"deadline, and may do so for {limit - deadline:.0f} ms"
-            )
-            self.fail(text, "13", certain=False)
+        if end > deadline:
+            text = f"still worked {end - deadline:.0f} ms after its deadline"
+            self.fail(f"{member.name}, under term {work.term}, {text}", "13", certain=False)
         work.end = min(end, deadline)
 
     async def freeze(self, member: Member) -> None:

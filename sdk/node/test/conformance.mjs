@@ -33,7 +33,7 @@ async function repeatLock(name, outer, job) {
   }
 }
 
-console.log('supports exit-by-deadline locks node-list')
+console.log('supports locks node-list')
 const client = new Client({ ...configFromEnv(), tokenFile: process.env.COORD_TOKEN_FILE })
 const stopping = new AbortController()
 const { signal } = stopping

@@ -92,18 +92,10 @@ BROKEN = {
         },
     ),
     "waits-for-stuck-work": ("13", "stuck-work", {"this._checkStop()": "{}"}),
-    "ends-stuck-work-only-on-request": (
+    "waits-for-the-release-timeout-when-cut-off": (
         "13",
         "stuck-in-partition",
-        {
-            "this._checkStop()": "{ if (!this.expired.term) this._checkStop() }",
-            "console.log('supports exit-by-deadline')": "",
-        },
-    ),
-    "exits-later-than-it-declares": (
-        "13",
-        "stuck-in-partition",
-        {"since < session.deadline": "!this.expired.term"},
+        {"if (now() >= Math.max(": "if (!this.expired.term && now() >= Math.max("},
     ),
     "stops-at-the-deadline": (
         "15",

@@ -35,7 +35,7 @@ BROKEN = {
     ),
     "lock-in-member": (*WAITS_FOR_THE_NODES, "exited with status 70"),
     "lock-in-lock": (*WAITS_FOR_THE_NODES, "exited with status 70"),
-    "lock-later-holder": ("worker.go", "s.exit(out.Overdue)", "", "still worked"),
+    "lock-stuck": ("worker.go", "s.exit(out.Overdue)", "", "still worked"),
     "lock-other-cluster": (
         "lock.go",
         "var random [4]byte",

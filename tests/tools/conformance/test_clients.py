@@ -62,6 +62,14 @@ def test_a_bad_executable_gets_an_error_and_no_report(tmp_path, command, error):
 
 
 @pytest.mark.extended
+def test_a_client_may_name_the_exit_by_its_deadline(tmp_path):
+    member = f"{sys.executable} -m tests.support.client.unary_member"
+    command = f"sh -c 'echo supports exit-by-deadline; exec {member}'"
+    [report] = reports(tmp_path, ["sigterm"], "--busy-host", command)
+    assert report["scenarios"] == {"sigterm": "passed"}, report["findings"]
+
+
+@pytest.mark.extended
 def test_a_client_without_a_stream_passes_what_can_be_observed(tmp_path):
     passing = ("crash", "partition", "frozen-member", "switchover", "sigterm", "frozen-node")
     expected = dict.fromkeys(passing, "passed") | {"slow-ack": "not observable"}

@@ -16,7 +16,7 @@ import (
 var group, mode = os.Getenv("COORD_GROUP"), os.Getenv("CONFORMANCE_LOCK")
 
 func main() {
-	fmt.Println("supports exit-by-deadline locks node-list")
+	fmt.Println("supports locks node-list")
 	config := coord.ConfigFromEnv()
 	config.TokenFile = os.Getenv("COORD_TOKEN_FILE")
 	client, err := coord.NewClient(config)

@@ -17,7 +17,7 @@ public final class Conformance {
   private Conformance() {}
 
   public static void main(String[] args) throws InterruptedException {
-    System.out.println("supports exit-by-deadline locks node-list");
+    System.out.println("supports locks node-list");
     Client.Builder builder = Client.builder().fromEnvironment();
     if (System.getenv("COORD_TOKEN_FILE") != null) {
       builder.tokenFile(Path.of(System.getenv("COORD_TOKEN_FILE")));
