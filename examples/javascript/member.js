@@ -37,7 +37,6 @@ class Session {
     this.stopMargin = Math.min(stopMarginMs ?? lease / 4, lease / 2) // Rule 15.
     this.usable = this.lease - this.exitMargin - this.stopMargin // For work, after each heartbeat.
     this.heartbeat = Math.min(milliseconds(opened.heartbeat), this.usable / 3)
-    this.reportsServing = opened.reports_serving
     this.openedAt = now()
     this.deadline = 0 // No lease until a heartbeat is acknowledged.
     this.sequence = 0
@@ -117,7 +116,7 @@ class Member {
     this.clock = { missed: missed(), fails: false } // As of the last step.
 
     const credentials = options.credentials || grpc.credentials.createInsecure()
-    this.streams = new Streams(group, { ...options, credentials }, {
+    this.streams = new Streams({ ...options, credentials }, {
       onMessage: (message, stream) => this._receive(message, stream),
       onConnect: () => this._resend(),
       onAttempt: (stream) => this._sendHeartbeat(stream),
@@ -227,7 +226,6 @@ class Member {
       session_id: session.id,
       sequence,
       taken: term && term === this.servingTerm ? [{ slot: 0, term: String(term) }] : [],
-      reports_serving: !session.reportsServing,
       ...(at < failure.until ? { health: 'HEALTH_FAILED', detail: failure.why } : { health: 'HEALTH_HEALTHY' })
     }
     const acceptWaiting = !this.streams.attempts && at < session.endsAt
@@ -410,11 +408,12 @@ class Member {
     }, (error) => exit(`onDemote failed, so the work may still run: ${error}`))
   }
 
-  /** Rule 13. After a freeze that outlasted the lease, it is too late for the second limit. */
+  /** Rule 13. After a pause that outlasted the lease, the work gets one stop margin. */
   _checkStop () {
     const { since, session } = this.stopping
     if (now() >= since + this.releaseTimeout) exit("the work did not stop within the group's release_timeout")
-    if (since < session.deadline && now() >= Math.max(session.exitAt, since + STEP_MS)) {
+    const grace = Math.max(STEP_MS, since < session.deadline ? 0 : session.stopMargin)
+    if (now() >= Math.max(session.exitAt, since + grace)) {
       exit("the work did not stop before the end of the lease; raise stopMarginMs or the group's lease")
     }
   }
