@@ -1,6 +1,6 @@
 """Derives the name of a lock's group from any string, as docs/reference/protocol.md specifies.
 
-The result is an ordinary name, so it works with earlier nodes, and in URLs and file names. It has a
+The result is an ordinary name, so it works in URLs and file names. It has a
 readable *head*, to which access rules apply, and a hash of the whole string. The rule can never
 change: clients that disagree on it would not exclude each other.
 """
