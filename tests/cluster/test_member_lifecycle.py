@@ -12,7 +12,6 @@ import pytest_asyncio
 
 import coord
 from coord.api.v1 import member_pb2
-from coord.client.member.slots import SlotCount
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import AlreadyExists, InvalidArgument, NotFound
 from tools.polling import eventually
@@ -164,18 +163,8 @@ async def idle(grant):
     await asyncio.Future()
 
 
-@pytest.mark.parametrize("old_nodes", [False, True])
 @pytest.mark.parametrize(("group", "slots"), [("payments", 1), ("large", 40)])
-async def test_a_slot_that_the_group_lacks_is_an_error(
-    cluster, group, slots, old_nodes, monkeypatch, caplog
-):
-    if old_nodes:
-        follow = SlotCount.follow_roles
-        monkeypatch.setattr(
-            SlotCount,
-            "follow_roles",
-            lambda self, roles: follow(self, member_pb2.Roles(slots=roles.slots)),
-        )
+async def test_a_slot_that_the_group_lacks_is_an_error(cluster, group, slots, caplog):
     async with (
         asyncio.timeout(TIMEOUT_S),
         coord.Member(group, "slots", endpoints=cluster.endpoints) as member,
@@ -196,8 +185,7 @@ async def test_a_slot_that_the_group_lacks_is_an_error(
         assert (await member.until_primary(slots - 1)).slot == slots - 1
         assert not member.is_primary(slots)
         assert member.primary(-1) is None
-        if not old_nodes:
-            await eventually(lambda: f"not {slots}, so no member is its primary" in caplog.text)
+        await eventually(lambda: f"not {slots}, so no member is its primary" in caplog.text)
 
 
 async def test_a_removed_slot_ends_a_wait_but_not_the_service(cluster):
