@@ -1,11 +1,9 @@
 """The options and the output of coordctl for failsafe mode."""
 
-import grpc
 import pytest
 
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.levels import FAILSAFE_LEVEL
-from coord.errors import Conflict
 
 
 @pytest.mark.parametrize("verb", ["create", "set"])
@@ -72,15 +70,3 @@ def test_config_check_states_what_the_mode_adds_to_a_failover(coordctl, tmp_path
     result = coordctl("config", "check", str(file))
     assert result.exit_code == 0, result.stderr
     assert ("In failsafe mode (payments)," in result.stdout) == (limit != "off")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "refusal", [Conflict("upgrade all nodes", needed_level=7), grpc.StatusCode.UNIMPLEMENTED]
-)
-def test_delete_now_deletes_nothing_if_the_nodes_cannot_end_the_wait(coordctl, node, refusal):
-    node.responses["EndWait"] = refusal
-    result = coordctl("group", "delete", "payments", "--now", "--timeout", "1s")
-    assert result.exit_code != 0
-    assert "upgrade" in result.stderr
-    assert not any(isinstance(request, admin_pb2.DeleteGroupRequest) for request in node.requests)

@@ -5,7 +5,8 @@
 2. Code that was told to stop, and still runs just before the lease ends, is cancelled again. Then
    the process ends, because the successor can start. `exit_time.py` has the times.
 3. The same holds for code that works while the event loop is blocked or closed, so that nothing
-   tells it to stop. `blocked_loop.py` renews the lease for a release timeout first.
+   tells it to stop. `blocked_loop.py` renews the lease for a release timeout first, and after
+   that the process ends at half of the margin.
 
 With a stop margin of 0, code may learn of a lost lease only when that has ended. Rule 2 then
 applies only if the lease was valid at the demotion, or if the session turns out to have survived.
@@ -172,6 +173,8 @@ class OverdueCheck:
             if suspended := self._interrupted.copy() - self._demoted.copy().keys():
                 self._call_in_loop(self._give_time, suspended)
             return ends_ms - now - margin_ms
+        if exit_ms <= ends_ms and self._blocked_ms() >= self._release_timeout_ms():
+            exit_ms = min(exit_ms, ends_ms - margin_ms // 2)  # That leaves time for the report.
         told = self._told.copy() if has_margin or not self._lease_lost else {}
         self._interrupt_waits(told)
         if now >= exit_ms - reaction_ms(margin_ms):
@@ -204,10 +207,7 @@ class OverdueCheck:
         self._end(reason, activity, stall, log_ms)
 
     def _interrupt_waits(self, activities: Iterable[Activity]) -> None:
-        for activity in activities:
-            if activity not in self._interrupted and activity in self._told:
-                self._interrupted.add(activity)
-                self._call_in_loop(self._mark_overdue, activity)
+        self._once_in_loop(self._mark_overdue, activities, self._interrupted)
 
     def _mark_overdue(self, activity: Activity) -> None:
         if activity not in self._told:  # It has stopped meanwhile.
@@ -226,10 +226,21 @@ class OverdueCheck:
 
     def _cancel_again(self, activities: Iterable[Activity]) -> None:
         self._interrupt_waits(activities)
-        for activity in activities:
-            if activity not in self._cancelled and activity in self._told:
-                self._cancelled.add(activity)
-                self._call_in_loop(self._cancel, activity)
+        self._once_in_loop(self._cancel, activities, self._cancelled)
+
+    def _once_in_loop(
+        self, act: Callable[[Activity], None], activities: Iterable[Activity], done: set[Activity]
+    ) -> None:
+        """Acts on those that were told to stop, and adds them to `done`. It wakes the loop once:
+        a wake-up for each of thousands would delay the next check, which then sees a pause."""
+
+        def act_on_all() -> None:
+            for activity in new:
+                act(activity)
+
+        if new := [one for one in activities if one not in done and one in self._told]:
+            done.update(new)
+            self._call_in_loop(act_on_all)
 
     def _cancel(self, activity: Activity) -> None:
         if activity not in self._told:

@@ -499,13 +499,18 @@ class SessionRunner:
         self.serving.promoted(slot, term)
         self.changes.notify()
 
-    def _suspend(self, slot: int, term: int) -> None:
-        self.serving.stop_waiting(slot)
+    def _suspend(self, terms: dict[int, int]) -> None:
+        """Logs one line for all, because thousands would use up the margin."""
         why = self.tracker.with_failsafe_cause(suspension.WHY)
-        self.callbacks.suspend(self._grant(slot, term, why))
+        for slot, term in terms.items():
+            self.serving.stop_waiting(slot)
+            self.callbacks.suspend(self._grant(slot, term, why))
         self.changes.notify()
         if not self.tracker.is_lock:  # A lock logs that its block must end.
-            log.warning("suspended: %s: %s", self._describe(slot, term), why)
+            others = f" and {len(terms) - 1} more" if len(terms) > 1 else ""
+            log.warning(
+                "suspended: %s%s: %s", self._describe(*next(iter(terms.items()))), others, why
+            )
 
     def _resume(self, slot: int, term: int) -> None:
         log.info("resumed: %s: the lease was renewed in time", self._describe(slot, term))

@@ -5,7 +5,7 @@ term. If the lease runs out, the tracker ends the term as usual, and nothing is 
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import islice
 from math import inf
@@ -32,10 +32,10 @@ class Suspension:
     clock: Clock
     stop_at_ms: Callable[[int], MemberMs]
     """See `StallMonitor.stop_at_ms`."""
-    stop: Callable[[int, int], None]
-    """Tells the code of a slot and term to stop."""
+    stop: Callable[[dict[int, int]], None]
+    """Tells the code of these slots, each with its term, to stop."""
     resume: Callable[[int, int], None]
-    """Starts it again."""
+    """Starts that of one slot and term again."""
     fail: Callable[[int, str], None]
     """Gives up a slot, for a reason."""
 
@@ -61,16 +61,21 @@ class Suspension:
         self._add(slot, margin_ms)
         return True
 
-    def suspend(self, slot: int, margin_ms: int) -> None:
-        """Does nothing if the slot is suspended already, or its term is not held."""
-        if slot in self.ownership.suspended or (term := self.ownership.held_term(slot)) is None:
+    def suspend(self, slots: Iterable[int], margin_ms: int) -> None:
+        """Skips a slot that is suspended already, or whose term is not held."""
+        running = (slot for slot in slots if slot not in self.ownership.suspended)
+        terms = {slot: term for slot in running if (term := self.ownership.held_term(slot))}
+        if not terms:
             return
-        self._add(slot, margin_ms)
-        self.stop(slot, term)
+        for slot in terms:
+            self._add(slot, margin_ms)
+        self.stop(terms)
         # A lock's block is of use for as long as it runs, whereas a service has to resume.
-        if self.callbacks.is_busy(slot) and not self.tracker.is_lock:
+        if not self.tracker.is_lock:
             wait_s = (self.ownership.left_ms() + self.tracker.release_timeout_ms) / 1000
-            self._limits[slot] = asyncio.get_running_loop().call_later(wait_s, self._give_up, slot)
+            loop = asyncio.get_running_loop()
+            for slot in filter(self.callbacks.is_busy, terms):
+                self._limits[slot] = loop.call_later(wait_s, self._give_up, slot)
 
     def end(self, slot: int) -> None:
         """The slot is resumed, or its term has ended."""
@@ -115,9 +120,9 @@ class Suspension:
         until_ms = self.tracker.latest_authority().until_ms
         if self.clock.member_ms() >= self.stop_at_ms(margin_ms):
             self._stopped_for_ms = until_ms
-            for slot in self.ownership.held_terms():
-                if self.callbacks.needs_notice(slot):
-                    self.suspend(slot, margin_ms)
+            self.suspend(
+                filter(self.callbacks.needs_notice, self.ownership.held_terms()), margin_ms
+            )
         self.follow()
 
     def _has_time(self) -> bool:

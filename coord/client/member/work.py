@@ -156,7 +156,7 @@ class WorkRunner:
 
     def _stop_at_margin(self, call: Call) -> None:
         if self._runner.suspension.margin_ms():
-            self._runner.suspension.suspend(self._slot, self._stop_margin_ms())
+            self._runner.suspension.suspend([self._slot], self._stop_margin_ms())
         else:  # The member stays primary until its lease ends.
             log.warning("%s is cancelled, because the lease is about to end", call.name)
 

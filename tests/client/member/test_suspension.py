@@ -69,6 +69,13 @@ async def test_callbacks_stop_at_the_margin_and_resume_under_the_same_terms():
         assert service.cluster.count("released") == 0
 
 
+async def test_the_suspension_of_many_slots_is_logged_once(caplog):
+    async with primary(slots=5) as service:
+        await service.cut_off_until(lambda: len(service.left_ms) == 5)
+        await until(lambda: "suspended: " in caplog.text)
+        assert " and 4 more: " in caplog.text
+
+
 async def test_the_default_margin_is_a_quarter_and_on_demote_runs_once_for_a_lost_term():
     async with primary(stop_margin_ms=None) as service:
         await service.cut_off_until(lambda: not service.member.lease_left_ms())
