@@ -183,6 +183,7 @@ async def test_a_row_shows_its_warning_once(serving, page):
         alone = group("g", member("a", 0))
         alone.condition = "warning"
         alone.warning_details.add(code="no_standby", message="no standby is eligible")
+        alone.warnings.append("no standby is eligible")
         port.api.set_status(alone)
         await open_dashboard(page, port)
         row = page.locator("details.group")

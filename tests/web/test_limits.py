@@ -17,6 +17,7 @@ from coord.system import SystemClock
 from coord.web import admission, build_queue, encoding, json_api, sender
 from coord.wire.api import duration_to_proto
 from coord.wire.json import to_json_dict
+from tests.support.statuses import complete
 from tests.support.web.raw_client import TIMEOUT_S, connect, exchange, read_to_end, request
 
 HEALTH = b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -147,7 +148,7 @@ async def test_a_large_reply_is_converted_in_small_parts(serving, monkeypatch):
     async with serving() as port:
         port.api.set_status(large_group(), violations=["careful"])
         _, text = await port.get("/v1/status")
-        assert text == json.dumps(to_json_dict(port.api.responses["GetStatus"]))
+        assert text == json.dumps(to_json_dict(complete(port.api.responses["GetStatus"])))
     assert max(sizes) < 4096
 
 

@@ -29,8 +29,10 @@ def test_a_temporary_group_keeps_its_minimum_hold(monkeypatch, broken):
         monkeypatch.setattr("coord.core.locks.keeps_min_hold", lambda *_: False)
     options = Options(duration_s=30, faults=("kill_member", "kill_leader"))
     plan = replace(options.groups[0], members=2, locks=2, temporary=True, min_hold_ms=900)
-    result = Simulation("1", replace(options, groups=(plan,), workload=False)).run()
-    assert (result.failed, "minimum hold" in str(result.violations)) == (broken, broken)
+    options = replace(options, groups=(plan,), workload=False)
+    failed = [result for seed in "123" if (result := Simulation(seed, options).run()).failed]
+    assert bool(failed) == broken
+    assert all("minimum hold" in str(result.violations) for result in failed)
 
 
 def test_a_drawn_run_with_locks_passes():
