@@ -11,6 +11,7 @@ import sys
 import time
 
 import coord
+from tools.bench.systems.coord.options import WHOLE_TERM
 
 
 def print_event(event: str, grant: coord.Grant) -> None:
@@ -28,7 +29,7 @@ async def main(group: str, name: str) -> None:
         name,
         on_promote=lambda grant: print_event("promoted", grant),
         on_demote=lambda grant: print_event("demoted", grant),
-        stop_margin_ms=0,  # The callbacks only record when the term begins and ends.
+        **WHOLE_TERM,
     ) as member:
         asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, print_lease_end, member)
         await asyncio.Event().wait()

@@ -21,6 +21,7 @@ import uvloop
 
 import coord
 from coord.client.transport.hedging import Unanswered
+from tools.bench.systems.coord.options import WHOLE_TERM
 
 REPORT_S = 0.1
 
@@ -67,7 +68,7 @@ async def run_member(number: int, group_size: int, counts: Counts) -> None:
         token=os.environ["COORD_TOKEN"],
         on_promote=counts.promoted,
         on_demote=counts.demoted,
-        stop_margin_ms=0,  # The callbacks only record when the term begins and ends.
+        **WHOLE_TERM,
     ):
         await asyncio.Event().wait()
 

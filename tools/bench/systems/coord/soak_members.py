@@ -14,6 +14,7 @@ from dataclasses import asdict, dataclass
 
 import coord
 from coord.errors import CoordError
+from tools.bench.systems.coord.options import WHOLE_TERM
 
 GROUP_SIZE = 10
 MEMBERS_PER_HOST = 100
@@ -64,7 +65,7 @@ class Service:
                 f"member-{self._number}",
                 on_promote=self._promoted,
                 on_demote=self._demoted,
-                stop_margin_ms=0,  # The callbacks only record when the term begins and ends.
+                **WHOLE_TERM,
             )
             try:
                 async with member:
