@@ -104,7 +104,11 @@ def test_an_older_release_is_replaced_only_after_a_full_stop_and_a_host_may_stay
     site.stop(["n1", "n2"])
     two_hosts = "deploy --host n1 --host n2"
     assert f"node n3 runs coord {version}" in site.refusal(two_hosts)
-    assert f"n3: {AGENT} runs" in site.refusal("restore-cluster --dry-run")
+    # Until n3 has noticed the stop, the refusal is that a majority works.
+    refusal = wait_for(
+        lambda: site.refusal("restore-cluster --dry-run"), ignoring=(AssertionError,)
+    )
+    assert f"n3: {AGENT} runs" in refusal
     site.stop(["n3"], ["coordd@n3.service"])
     assert f"n3: {AGENT} runs coord {version}" in site.refusal()
     site.stop(["n3"])

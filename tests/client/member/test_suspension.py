@@ -1,6 +1,7 @@
 """What a member tells its code when the lease is ending, and when it is renewed after all."""
 
 import asyncio
+import time
 from contextlib import asynccontextmanager
 
 import pytest
@@ -74,6 +75,23 @@ async def test_the_suspension_of_many_slots_is_logged_once(caplog):
         await service.cut_off_until(lambda: len(service.left_ms) == 5)
         await until(lambda: "suspended: " in caplog.text)
         assert " and 4 more: " in caplog.text
+
+
+async def test_no_slot_resumes_once_an_earlier_resumption_has_used_up_the_renewal():
+    async with primary(slots=2) as service:
+        member, resumed = service.member, []
+
+        def block_until_the_margin(grant):
+            resumed.append(grant.slot)
+            service.cluster.leaderless = True
+            while member.lease_left_ms() > MARGIN_MS:
+                time.sleep(0.01)
+
+        member._runner.callbacks.on_promote = block_until_the_margin
+        await service.cut_off_until(lambda: len(service.left_ms) == 2)
+        await until(lambda: resumed)
+        assert len(resumed) == 1
+        service.cluster.leaderless = False
 
 
 async def test_the_default_margin_is_a_quarter_and_on_demote_runs_once_for_a_lost_term():
