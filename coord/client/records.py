@@ -9,6 +9,8 @@ from coord.core.replication import Replication
 from coord.wire.replication import decode_replication
 
 Health: TypeAlias = Literal["healthy", "degraded", "failed"]
+PROMOTED = "promoted: "
+"""Begins the log line of a promotion. A restore searches the logs of every release for it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -51,7 +51,7 @@ from coord.client.member.releases import ReleaseSender
 from coord.client.member.serving import ServingReporter
 from coord.client.member.slots import SlotCount
 from coord.client.member.withdrawal import Withdrawal
-from coord.client.records import HEALTH, Grant, Primary
+from coord.client.records import HEALTH, PROMOTED, Grant, Primary
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.runtime.timers import DeadlineTimer, lateness_meter
 from coord.client.transport.blocking import BlockingCaller
@@ -454,7 +454,7 @@ class SessionRunner:
                 # The process may have been paused since the tracker decided this.
                 if self.ownership.may_start(slot, term):
                     self._promoted_session = self.tracker.session or b""
-                    self._log(logging.INFO, "promoted: %s", self._describe(slot, term))
+                    self._log(logging.INFO, PROMOTED + "%s", self._describe(slot, term))
                     self._backoff.promoted(self._now(), slot, owned=self._owned())
                     if self._stalls.shares_loop and self._pool.makes_calls:
                         self._renewer.start()

@@ -11,6 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Final
 
+from coord.client.records import PROMOTED
 from coord.core.fsm.restore import EPOCH_MAX, epochs_in_ids
 from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.ids import TERM_COUNTER_BITS
@@ -19,15 +20,15 @@ from coord.deployment.history import HISTORY_FILE
 from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE, HOSTS
 from coord.deployment.restore.record import FOLDER
 
-HOST_TRACES: Final = r"""{
+HOST_TRACES: Final = rf"""{{
   find "$@" /var/lib/coord-agent /var/lib/coord-router -maxdepth 3 -type f \
-    \( -name identity -o -name session.json -o -name router.json \) -exec grep -ah '' {} +
+    \( -name identity -o -name session.json -o -name router.json \) -exec grep -ah '' {{}} +
   grep -ah '' /etc/coord/cluster.toml /etc/coord/agents/*.toml /var/lib/coord-deploy/deployment
   for unit in $UNITS; do
-    journalctl "--unit=$unit" --output=cat | grep -a "promoted: " | tail -n 100
+    journalctl "--unit=$unit" --output=cat | grep -a "{PROMOTED}" | tail -n 100
   done
-} 2>/dev/null |
-  grep -aoE -- '-r[0-9]{7}\b|"epoch": ?[0-9]+| term [0-9]+|^[0-9-]{10}T[0-9:]{8}Z ' | sort -u
+}} 2>/dev/null |
+  grep -aoE -- '-r[0-9]{{7}}\b|"epoch": ?[0-9]+| term [0-9]+|^[0-9-]{{10}}T[0-9:]{{8}}Z ' | sort -u
 """
 """A script that prints what a host's nodes, agents and routers know. Its arguments are further
 folders with their state, and $UNITS names the agents."""

@@ -6,11 +6,12 @@ from typing import NamedTuple
 
 from coord.agent.databases.bootstrap import HAS_DATA
 from coord.api.v1 import types_pb2
+from coord.client.records import PROMOTED
 from coord.core.ids import GroupName
 from coord.core.state import State
 from coord.deployment.rollout.site import Site
 
-_PROMOTIONS = 'journalctl "--unit=$1" --output=cat | grep -a "promoted: " | tail -n 100'
+_PROMOTIONS = f'journalctl "--unit=$1" --output=cat | grep -a "{PROMOTED}" | tail -n 100'
 
 
 class MemberFacts(NamedTuple):
