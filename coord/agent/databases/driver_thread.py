@@ -41,8 +41,6 @@ log = logging.getLogger("coord.agent")
 T = TypeVar("T")
 
 POLL_S: Final = 0.1
-ROLE_CHANGE_S: Final = 0.5
-"""The time that a role change usually takes."""
 OUTDATED_MS: Final = 3000
 """The age at which a copy of the status is outdated."""
 SYNC_OUTDATED_MS: Final = 1500
@@ -173,8 +171,6 @@ class DriverThread(DatabaseDriver):
         return await self._worker.call(self._check)
 
     async def examine(self) -> Examination:
-        if self._changing.locked():  # Its sign has ended the rest, and callers wait for it.
-            await asyncio.sleep(scaled(ROLE_CHANGE_S))
         return await self._call(self._driver.examine)
 
     async def check_usability(self) -> None:

@@ -10,7 +10,6 @@ import asyncio
 import threading
 from collections.abc import Callable
 from enum import Enum, auto
-from functools import partial
 from math import inf
 from typing import Final
 
@@ -27,14 +26,16 @@ class Sign(Enum):
     WORK = auto()
     """Data was written, or is not replicated yet. It wakes only the jobs that ask for it."""
     STATE = auto()
-    """Any other change. It wakes all jobs."""
+    """Any other change of a server. It wakes all jobs."""
+    ROLE = auto()
+    """News from the nodes. It wakes all jobs too, but each runs only when it would have without a
+    rest: all at once would delay the promotion that callers may be waiting for."""
 
 
-AWAKE_S: Final = {Sign.WORK: 1.0, Sign.STATE: 3.0}
+AWAKE_S: Final = {Sign.WORK: 1.0, Sign.STATE: 3.0, Sign.ROLE: 3.0}
 """Each job runs at least once more after this time."""
 PROMPT_S: Final = 1.0
-"""After a sign, a job with a longer period runs when it would have without a rest. All jobs at once
-would delay what has given the sign, such as a promotion."""
+"""A job with a longer period takes every sign as it takes Sign.ROLE."""
 
 
 class Signs:
@@ -44,7 +45,7 @@ class Signs:
         self._until_s = dict.fromkeys(Sign, inf)
         """Until when the jobs that each sign wakes keep their periods: for ever until the first
         `begin`. That of WORK is never the earlier one."""
-        self._waiting: dict[Callable[[], object], Sign] = {}
+        self._waiting: dict[Callable[[Sign], None], Sign] = {}
         """How to wake each resting job, and the sign that it asks for."""
         self._seen: dict[str, object] = {}
         """The last value that `observe` got from each source."""
@@ -55,14 +56,14 @@ class Signs:
         self._until_s = dict.fromkeys(Sign, monotonic_s() + scaled(AWAKE_S[Sign.STATE]))
 
     def note(self, sign: Sign = Sign.STATE) -> None:
-        woken = list(Sign) if sign is Sign.STATE else [sign]
+        woken = [sign] if sign is Sign.WORK else list(Sign)
         until_s = monotonic_s() + scaled(AWAKE_S[sign])
         with self._lock:
             for one in woken:
                 self._until_s[one] = max(self._until_s[one], until_s)
             for wake in [wake for wake, wanted in self._waiting.items() if wanted in woken]:
                 del self._waiting[wake]
-                wake()
+                wake(sign)
 
     def observe(self, source: str, value: object, sign: Sign = Sign.STATE) -> None:
         """Notes a sign if the value differs from the last one of this source."""
@@ -74,19 +75,25 @@ class Signs:
         """Whether the jobs that `sign` wakes may rest: now, or ever since that time."""
         return self._until_s[sign] <= (monotonic_s() if since_s is None else since_s)
 
-    async def wait(self, sign: Sign, timeout_s: float) -> None:
-        """Returns as soon as it is not quiet, or the time is up."""
-        event = asyncio.Event()
-        wake = partial(asyncio.get_running_loop().call_soon_threadsafe, event.set)
+    async def wait(self, sign: Sign, timeout_s: float) -> Sign | None:
+        """Returns the first sign that ends the quiet, or None when the time is up."""
+        event, loop, found = asyncio.Event(), asyncio.get_running_loop(), None
+
+        def wake(by: Sign) -> None:
+            nonlocal found
+            found = by
+            loop.call_soon_threadsafe(event.set)
+
         with self._lock:
             if not self.is_quiet(sign):
-                return
+                return sign
             self._waiting[wake] = sign
         try:
             await wait_at_most(event, timeout_s)
         finally:
             with self._lock:
                 self._waiting.pop(wake, None)
+        return found
 
 
 class Pace:
@@ -108,11 +115,11 @@ class Pace:
         if rests := self.signs.is_quiet(self._sign, self._due_at_s):
             self._resting_since_s = since_s = monotonic_s()
             try:
-                await self.signs.wait(self._sign, self._rest_end_s() - since_s)
+                sign = await self.signs.wait(self._sign, self._rest_end_s() - since_s)
             finally:
                 self._rested_s += monotonic_s() - since_s
                 self._resting_since_s = None
-            if period_s > scaled(PROMPT_S) and not self.signs.is_quiet(self._sign):
+            if sign is Sign.ROLE or (sign and period_s > scaled(PROMPT_S)):
                 await asyncio.sleep((since_s - monotonic_s()) % period_s)
         self._due_at_s = monotonic_s()
         return rests

@@ -12,6 +12,7 @@ from typing import assert_never
 
 from coord.agent.config.member import MemberConfig
 from coord.agent.databases.base import DatabaseDriver
+from coord.agent.databases.signs import Sign
 from coord.agent.drivers.base import Driver
 from coord.agent.failsafe import FailsafeState
 from coord.agent.health.condition import MemberCondition
@@ -357,7 +358,7 @@ class ManagedMember:
         self._session.report_serving()
         self._rolling_restart.report()
         if self._database is not None:
-            self._database.signs.observe("role", self._describe_role())
+            self._database.signs.observe("role", self._describe_role(), Sign.ROLE)
 
     def _describe_role(self) -> object:
         """A value that changes with the server's phase, and with the news about the group."""

@@ -3,7 +3,7 @@
 import asyncio
 import os
 from types import SimpleNamespace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, patch
 
 import pytest
 
@@ -73,19 +73,29 @@ async def test_a_job_runs_after_its_rest_without_any_sign(quiet):
     assert not quiet._waiting
 
 
-async def test_a_rare_job_keeps_its_schedule_when_it_is_woken(quiet, clock, monkeypatch):
-    async def wait(*_):
+@pytest.mark.parametrize(
+    ("period_s", "noted", "sleeps"),
+    [
+        (1, [Sign.STATE], [1]),
+        (2, [Sign.STATE], [2, 0.5]),
+        (2, [], [2]),
+        (1, [Sign.ROLE, Sign.STATE], [1, 0.5]),
+    ],
+)
+async def test_a_woken_job_keeps_its_schedule_if_it_is_rare_or_a_role_changes(
+    quiet, clock, monkeypatch, period_s, noted, sleeps
+):
+    async def wait_at_most(*_):
         clock.now_s += 5.5
-        quiet.note()
+        for sign in noted:
+            quiet.note(sign)
 
-    monkeypatch.setattr(quiet, "wait", wait)
-    monkeypatch.setattr(signs, "asyncio", SimpleNamespace(sleep=(sleep := AsyncMock())))
-    for period_s, sleeps in ((1, [1]), (2, [2, 0.5])):
-        clock.now_s += 3
-        (pace := Pace(quiet)).is_due()
-        sleep.reset_mock()
+    monkeypatch.setattr(signs, "wait_at_most", wait_at_most)
+    (pace := Pace(quiet)).is_due()
+    with patch.object(asyncio, "sleep", AsyncMock()) as sleep:
         assert await pace.pause(period_s)
-        assert [call.args[0] for call in sleep.mock_calls] == sleeps
+    assert [call.args[0] for call in sleep.mock_calls] == sleeps
+    assert quiet.is_quiet(Sign.WORK) == quiet.is_quiet() == (not noted)
 
 
 async def test_a_sign_during_a_long_run_is_not_missed(quiet, clock):

@@ -199,10 +199,20 @@ class LineageTracker:
     # ---- on a primary ----
 
     async def promotion(
-        self, own: History, term: int, *, without: Iterable[str] = ()
+        self,
+        own: History,
+        term: int,
+        group_state: GroupState | None = None,
+        *,
+        without: Iterable[str] = (),
     ) -> PromotionDecision:
-        """See `rules.promotion`. `without`: members from which fetching has failed."""
-        decision = await self._decide(own, await self._group_record.read(), term, tuple(without))
+        """See `rules.promotion`. `without`: members from which fetching has failed.
+
+        `group_state` saves a read. It must have been read in this attempt at promotion: only the
+        owner of a term can change the record.
+        """
+        group_state = group_state or await self._group_record.read()
+        decision = await self._decide(own, group_state, term, tuple(without))
         if decision.action is PromotionStep.PROMOTE and decision.reason:
             log.warning("promoted by an operator, although %s", decision.reason.partition(";")[0])
         return decision
@@ -324,6 +334,7 @@ class LineageTracker:
         term: int,
         data: str,
         own: History,
+        group_state: GroupState | None = None,
         *,
         promotable: tuple[str, ...],
         writer: str = "",
@@ -334,10 +345,10 @@ class LineageTracker:
         over a server that does.
 
         `promotable`: this member first. `replaces`: the group's former
-        database identifier, if an operator has approved the change.
+        database identifier, if an operator has approved the change. `group_state`: see `promotion`.
         """
         async with self._writing:
-            group_state = await self._group_record.read()
+            group_state = group_state or await self._group_record.read()
             before = group_state.record if group_state.data == data else LineageRecord()
             me = replace(self._me, history=own, forced=group_state.forced)
             self._record = replace(rules.opened(me, before, term, promotable, writer), slack=slack)

@@ -603,7 +603,7 @@ class PostgresDriver(ServerDriver):
         reason = eligibility.manual_promotion_reason(self._context, group_state)
         if reason and not group_state.is_forced(role_context.term):
             return reason
-        decision = await self._lineage.promotion(own, role_context.term)
+        decision = await self._lineage.promotion(own, role_context.term, group_state)
         if decision.action is PromotionStep.FETCH:
             if not group_state.is_forced(role_context.term):
                 return f"it cannot fetch its missing WAL; promote {decision.source}"

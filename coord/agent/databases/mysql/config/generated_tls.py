@@ -2,6 +2,8 @@
 
 import re
 import subprocess
+from functools import lru_cache
+from pathlib import Path
 from typing import Final
 
 from coord.agent.databases.mysql.config.options import TOOL_TIMEOUT_S, Options
@@ -23,10 +25,16 @@ def certificate_arguments(settings: ServerSettings, given: Options) -> tuple[str
 
 
 def _generates_its_own(settings: ServerSettings) -> bool:
-    command = (settings.server, "--no-defaults", "--version")
     try:
-        output = subprocess.run(command, capture_output=True, timeout=TOOL_TIMEOUT_S).stdout
-    except (OSError, subprocess.TimeoutExpired):
+        return _read_version(settings.server, settings.server.stat().st_ctime_ns) >= OWN_CERTIFICATE
+    except (OSError, subprocess.SubprocessError):
         return False
-    version = re.search(rb" Ver (\d+)\.(\d+)", output)
-    return bool(version and (int(version[1]), int(version[2])) >= OWN_CERTIFICATE)
+
+
+@lru_cache(maxsize=4)
+def _read_version(server: Path, _changed_ns: int) -> tuple[int, ...]:
+    """Empty if it is not known. Asking takes 50 ms of CPU time."""
+    command = (server, "--no-defaults", "--version")
+    done = subprocess.run(command, capture_output=True, timeout=TOOL_TIMEOUT_S, check=True)
+    version = re.search(rb" Ver (\d+)\.(\d+)", done.stdout)
+    return tuple(map(int, version.groups())) if version else ()

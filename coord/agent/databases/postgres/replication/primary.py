@@ -175,6 +175,7 @@ class PrimaryMonitor(Monitor):
             self.term,
             data,
             own,
+            group_state,
             promotable=promotable,
             replaces=replaces,
             slack=sync.slack,
