@@ -27,7 +27,7 @@ async def test_only_a_successor_ends_replication(term, owner, running, stops):
     replica = Mock(source="a:1", running=running)
     context.control.read.return_value = ServerState(replica=replica, ack_enabled=True)
     context.group_record.read.return_value = GroupState("", (), owner_term=term)
-    context.group_record.client.primary.return_value = Mock(address=owner) if owner else None
+    context.group_record.owner.return_value = Mock(address=owner) if owner else None
     standby = StandbyMonitor(context, Mock())
     standby._started(Source("a:1", 1, ServerState()))
     await standby._cycle()

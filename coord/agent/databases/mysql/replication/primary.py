@@ -167,6 +167,7 @@ class PrimaryMonitor:
             role_context.term,
             self._server.name(),
             await self._logged(own) if resumed else own.applied,
+            None if resumed else group_state,
             promotable=(context.member, *promotable.listed),
             writer=own.writer,
         )

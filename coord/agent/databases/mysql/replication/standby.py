@@ -45,7 +45,7 @@ CYCLE_S: Final = 0.7
 STEADY_S: Final = 2.0
 """The period of the cycle while the standby keeps up, and commits are the only sign. The
 last cycle before a rest is never left out."""
-JOIN_CYCLE_S: Final = 0.1
+JOIN_CYCLE_S: Final = 0.04
 JOIN_MS: Final = 3000
 """After a change of primary or source, cycles are short for at most this long."""
 RETRY_MS: Final = 5000
@@ -356,7 +356,7 @@ class StandbyMonitor:
         context = self._context
         if isinstance(context.settings, Mysql) or not 0 < self._term < group_state.owner_term:
             return
-        successor = await context.group_record.client.primary(context.group)
+        successor = await context.group_record.owner(group_state)
         async with self._changing:
             own = await self._control.read()
             # The relay log is kept only while the applier runs.
