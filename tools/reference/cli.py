@@ -13,6 +13,8 @@ from coord.daemon.main import main as coordd
 HELP_WIDTH = 100
 REPEATED_OPTIONS = re.compile(r"\n\nGlobal options:(\n  .*)+")
 """Every subcommand of coordctl ends with this section. The page shows only the root's."""
+SUBCOMMANDS = re.compile(r"\n\nCommands:(\n  .*)+")
+"""This section repeats the first sentence of each subcommand's help. The page has links instead."""
 COMMON_HELP = re.compile(
     r" +(Idempotency key: retries with the same ID apply once\.\s+Default:\s+random\."
     r"|Validate the request without applying it\.)$",
@@ -44,8 +46,13 @@ def _render_command(context: click.Context) -> Iterator[str]:
     if context.command_path in SETTING_COMMANDS:
         text = SETTING_HELP.sub(r"\1", text)
         yield "[Group settings](configuration.md#group-settings) explains these options.\n"
+    text, lists_subcommands = SUBCOMMANDS.subn("", text)
     yield f"```text\n{text}\n```\n"
     if isinstance(command, click.Group):
-        for name, child in sorted(command.commands.items()):
-            if not child.hidden:
-                yield from _render_command(click.Context(child, context, info_name=name))
+        children = {name: one for name, one in sorted(command.commands.items()) if not one.hidden}
+        if lists_subcommands:
+            anchor = context.command_path.replace(" ", "-")
+            links = ", ".join(f"[`{name}`](#{anchor}-{name})" for name in children)
+            yield f"Subcommands: {links}.\n"
+        for name, child in children.items():
+            yield from _render_command(click.Context(child, context, info_name=name))

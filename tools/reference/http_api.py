@@ -91,7 +91,7 @@ def _render_agent(agent: Mapping[str, Any]) -> Iterator[str]:
     require_described("agent's path", paths, agent["paths"], DESCRIPTIONS)
     yield f"## Agent\n\n{agent['text'].strip().replace('{methods}', code_list(METHODS))}\n"
     yield from table(
-        ("path", "200 if"),
+        ("path", "condition for 200"),
         ((code_list(path.split()), meaning) for path, meaning in agent["paths"].items()),
     )
     yield "### Parameters of the agent\n"
