@@ -21,6 +21,9 @@ ROUTER_ENDPOINTS: Final = re.compile(r"(?m)(?<=^COORD_ENDPOINTS=)[^\s\"']+")
 """Their list in a router's file."""
 LAST_PRIMARY_FILE: Final = ".last-primary"
 """Names the last primary of a removed database whose data remain."""
+APP_PASSWORD: Final = "app-password"
+IGNORED_SECRETS: Final = "/*password\n/*password.*\n/*first.sql*\n/*users.txt*\n"
+"""A service's .gitignore, which also covers editors' and temporary copies."""
 LOCAL: Final = ".local"
 """After a database's name: its file of variables names only the router on the program's host."""
 HOSTS: Final = "hosts"
@@ -43,6 +46,11 @@ SERVICE_NAME_RULE: Final = (
     "1 to 26 lower-case letters, digits, _ or -, the first a letter, "
     "and not agent, router or deploy"
 )
+_TAKEN: Final = re.compile(
+    r"coord|root|public|none|postgres|template[01]|pg_.*|pgbouncer|replication|mysql|sys|test"
+    r"|(information|performance)_schema"
+)
+"""Names of users and databases that the servers, the agent or the router have or reserve."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +75,17 @@ class ServicePaths:
     @property
     def home(self) -> str:
         return f"/var/lib/{self.user}"
+
+    @property
+    def backups(self) -> str:
+        """On a host: has the database's nightly backups."""
+        return f"{self.home}/backups"
+
+    @property
+    def application(self) -> str:
+        """The name of the application's user and database."""
+        name = self.name.replace("-", "_")
+        return "app" if _TAKEN.fullmatch(name) else name
 
     @property
     def environments(self) -> str:

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.deployment.database import Database
-from coord.deployment.ssh import HostError
+from coord.deployment.remote.database import Database
+from coord.deployment.remote.ssh import HostError
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])]
 

@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
-from coord.deployment.connection_strings import connection_settings
-from coord.deployment.directory import load
+from coord.deployment.databases.connection_strings import connection_settings
+from coord.deployment.loading.directory import load
 from tests.support.directories import LocalHosts, coordctl, edit, tolerate_delays
 from tools.polling import wait_for
 

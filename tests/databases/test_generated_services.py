@@ -10,8 +10,8 @@ import psycopg
 import pymysql
 import pytest
 
-from coord.deployment.connection_strings import connection_strings
-from coord.deployment.directory import load
+from coord.deployment.databases.connection_strings import connection_strings
+from coord.deployment.loading.directory import load
 from tests.support.directories import (
     LocalHosts,
     coordctl,

@@ -17,10 +17,10 @@ import pytest
 
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
-from coord.deployment.database import Database
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.directory.edits import all_or_nothing
+from coord.deployment.remote.database import Database
+from coord.deployment.remote.ssh import Connection, HostError
 from coord.deployment.rollout import databases, steps
-from coord.deployment.ssh import Connection, HostError
 from tests.support import pki
 from tests.support.databases.restore import LEAKED
 from tests.support.directories import (

@@ -18,8 +18,8 @@ from queue import Empty, SimpleQueue
 
 import pytest
 
-from coord.deployment.connection_strings import connection_settings
-from coord.deployment.directory import load
+from coord.deployment.databases.connection_strings import connection_settings
+from coord.deployment.loading.directory import load
 from tests.support.agent.lan import ENDS_WITH_PARENT, ENVIRONMENT, Lan
 from tests.support.directories import BIN, LocalHosts, coordctl, edit, tolerate_delays
 from tools.harness.databases import kill_trees

@@ -7,7 +7,7 @@ from threading import Event
 
 import pytest
 
-from coord.deployment.ssh import HostError
+from coord.deployment.remote.ssh import HostError
 from coord.sqldump import dump as sqldump
 from tests.support.databases import awkward_mysql
 from tests.support.databases.awkward_mysql import content

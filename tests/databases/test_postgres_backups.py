@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import pytest
 from psycopg.errors import ForeignKeyViolation
 
-from coord.deployment.database import Database
 from coord.deployment.model import Unit
-from coord.deployment.ssh import HostError
+from coord.deployment.remote.database import Database
+from coord.deployment.remote.ssh import HostError
 from tools.harness.databases import wait_for
 
 pytestmark = [

@@ -15,7 +15,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from coord.cli.main import cli
-from coord.deployment.directory import load
+from coord.deployment.loading.directory import load
 from coord.deployment.package import deploy_files
 from tests.support.releases.recordings import RELEASES
 

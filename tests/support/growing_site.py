@@ -7,8 +7,8 @@ from functools import cache
 
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
+from coord.deployment.remote.survey import Survey
 from coord.deployment.rollout import steps
-from coord.deployment.survey import Survey
 from tests.support.directories import coordctl, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
 

@@ -9,7 +9,7 @@ from coord.cli.options import CliSettings, Command
 from coord.errors import CoordError
 
 if TYPE_CHECKING:
-    from coord.deployment.driver_settings import DriverSettings
+    from coord.deployment.databases.driver_settings import DriverSettings
 
 
 @click.command(cls=Command)
@@ -28,9 +28,9 @@ def connection(settings: CliSettings, name: str, driver: str | None, read: bool)
       coordctl service connection orders django --read
     """
     from coord.cli.site import open_site
-    from coord.deployment.connection_strings import connection_settings
-    from coord.deployment.database_tls import outdated_certificates
-    from coord.deployment.service_texts import APP_PASSWORD
+    from coord.deployment.databases.connection_strings import connection_settings
+    from coord.deployment.databases.tls import outdated_certificates
+    from coord.deployment.layout import APP_PASSWORD
 
     deployment = open_site(settings).load()
     agents = deployment.units(name, "agent").values()

@@ -71,17 +71,20 @@ def deploy(
     """
     # Imported here, because other commands should not wait for these modules.
     from coord.cli.site import open_site
-    from coord.deployment import identities
-    from coord.deployment.certificate_extension import extend_certificates
-    from coord.deployment.changes import read_wheels
-    from coord.deployment.connection_strings import connection_settings, connection_strings
-    from coord.deployment.dashboard import describe_access
-    from coord.deployment.database_tls import outdated_certificates
-    from coord.deployment.edits import all_or_nothing
-    from coord.deployment.export import export
+    from coord.deployment.databases.connection_strings import (
+        connection_settings,
+        connection_strings,
+    )
+    from coord.deployment.databases.tls import outdated_certificates
+    from coord.deployment.directory import identities
+    from coord.deployment.directory.dashboard import describe_access
+    from coord.deployment.directory.edits import all_or_nothing
+    from coord.deployment.editing.certificate_extension import extend_certificates
     from coord.deployment.model import unit_notes
     from coord.deployment.package import build_package
-    from coord.deployment.refusals import refuse_ambiguities
+    from coord.deployment.planning.export import export
+    from coord.deployment.planning.refusals import refuse_ambiguities
+    from coord.deployment.rollout.changes import read_wheels
     from coord.deployment.rollout.session import deploy_hosts
     from coord.deployment.rollout.site import select_hosts
 

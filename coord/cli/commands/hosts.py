@@ -58,10 +58,10 @@ def add_host(
       coordctl add-host w1 10.0.0.9 --no-node --service web
     """
     from coord.cli.site import open_site
-    from coord.deployment.changes import read_wheels
-    from coord.deployment.host_addition import Choices
-    from coord.deployment.new_host import parse_host
+    from coord.deployment.editing.host_addition import Choices
+    from coord.deployment.editing.new_host import parse_host
     from coord.deployment.rollout import host_addition
+    from coord.deployment.rollout.changes import read_wheels
 
     if services and no_services:
         raise click.UsageError("--service and --no-services exclude each other.")
@@ -105,8 +105,8 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
       coordctl replace-host n3 anna@10.0.0.4
     """
     from coord.cli.site import open_site
-    from coord.deployment.changes import read_wheels
     from coord.deployment.rollout import host_replacement
+    from coord.deployment.rollout.changes import read_wheels
 
     site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
     command = _command_line("replace-host", name, address, wheels=wheels)
@@ -146,7 +146,7 @@ def remove_host(
       coordctl remove-host n3
     """
     from coord.cli.site import open_site
-    from coord.deployment.changes import read_wheels
+    from coord.deployment.rollout.changes import read_wheels
     from coord.deployment.rollout.host_removal import HostRemoval
     from coord.deployment.rollout.site import continued_by
 
@@ -175,9 +175,9 @@ def recover(settings: CliSettings, directory: Path, host: str) -> None:
       coordctl recover shop anna@10.0.0.1
     """
     from coord.cli.site import open_site
-    from coord.deployment.inventory import destination_host
+    from coord.deployment.directory.inventory import destination_host
+    from coord.deployment.editing.recovery import recover_directory
     from coord.deployment.model import Host
-    from coord.deployment.recovery import recover_directory
 
     if not (address := destination_host(host)):
         raise ConfigError(f"{host!r} is not a destination for ssh, such as anna@10.0.0.1")

@@ -26,7 +26,7 @@ def init(settings: CliSettings, name: str, hosts: tuple[str, ...], directory: Pa
       coordctl init shop 10.0.0.1 10.0.0.2 10.0.0.3
       coordctl init lab a=anna@a.example b=anna@b.example c=anna@c.example
     """
-    from coord.deployment.new_cluster import create_cluster
+    from coord.deployment.editing.new_cluster import create_cluster
 
     directory = directory or Path(name)
     warnings = create_cluster(directory, name, hosts)

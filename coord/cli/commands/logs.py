@@ -16,7 +16,7 @@ from coord.cli.parsing.times import parse_past_time
 from coord.errors import CoordError
 
 if TYPE_CHECKING:
-    from coord.deployment.service_log import Entry
+    from coord.deployment.remote.service_log import Entry
 
 LINES = 200
 LINES_MAX = 50_000
@@ -49,10 +49,10 @@ def logs(
       coordctl service logs orders --since 2h
     """
     from coord.cli.site import open_site
-    from coord.deployment import service_log
-    from coord.deployment.logins import Logins
+    from coord.deployment.remote import service_log
+    from coord.deployment.remote.logins import Logins
+    from coord.deployment.remote.ssh import HostError
     from coord.deployment.rollout.site import select_hosts
-    from coord.deployment.ssh import HostError
 
     site = open_site(settings)
     hosts = select_hosts(deployment := site.load(), names)

@@ -22,7 +22,7 @@ def reboot(settings: CliSettings, names: tuple[str, ...], dry_run: bool, yes: bo
       coordctl reboot n2 n3
     """
     from coord.cli.site import open_site
-    from coord.deployment.logins import Logins
+    from coord.deployment.remote.logins import Logins
     from coord.deployment.rollout.reboot import Reboot
 
     site = open_site(settings)

@@ -55,10 +55,10 @@ def restore_cluster(
     # Imported here, because other commands should not wait for these modules.
     from coord.cli.backup_file import read_content
     from coord.cli.site import open_site
-    from coord.deployment.changes import read_wheels
     from coord.deployment.layout import HOST_NAME
     from coord.deployment.restore.session import Restore
     from coord.deployment.restore.sources import Source
+    from coord.deployment.rollout.changes import read_wheels
 
     addresses = dict(one.partition("=")[::2] for one in lost)
     if len(addresses) < len(lost) or not all(map(HOST_NAME.fullmatch, addresses)):

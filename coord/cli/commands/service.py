@@ -105,13 +105,14 @@ def add(settings: CliSettings, /, name: str, hosts: tuple[str, ...], **options: 
       coordctl service add web --port 8000 --virtual-ip 10.0.0.100/24 -- python3 -m http.server
       coordctl service add orders --database postgres --router 6432 --read-router 6433
     """
-    from coord.deployment.new_service import add_service
-    from coord.deployment.service_texts import APP_PASSWORD, NewService
+    from coord.deployment.editing.new_service import add_service
+    from coord.deployment.editing.service_texts import NewService
+    from coord.deployment.layout import APP_PASSWORD
 
     new = NewService(name=name, **{key: value for key, value in options.items() if value})
     addresses, warnings = add_service(Path(), new, hosts)
     folder = new.paths.source
-    login = {"user": new.application, "password_file": f"{folder}/{APP_PASSWORD}"}
+    login = {"user": new.paths.application, "password_file": f"{folder}/{APP_PASSWORD}"}
     ports = {
         "hosts": [new.member_port] if new.database or new.routers else [],
         "callers": [*new.routers.values()],

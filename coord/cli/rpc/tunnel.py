@@ -42,7 +42,7 @@ class Tunnel:
     """Lasts until the process ends."""
 
     def __init__(self, destination: str, host: str, port: int) -> None:
-        from coord.deployment.ssh import ssh_command
+        from coord.deployment.remote.ssh import ssh_command
 
         folder = tempfile.mkdtemp(prefix="coord-", dir="/tmp")  # A socket's path must be short.
         atexit.register(shutil.rmtree, folder, ignore_errors=True)
@@ -108,7 +108,7 @@ def find_tunnels(deploy_file: Path, config: Config) -> dict[str, Tunnel]:
         if isinstance(error, ConnectionRefusedError):
             refused.add(endpoint)
 
-    from coord.deployment import inventory
+    from coord.deployment.directory import inventory
 
     try:
         hosts = inventory.read(deploy_file, config).hosts

@@ -15,8 +15,8 @@ from coord.client.records import PROMOTED
 from coord.core.fsm.restore import EPOCH_MAX, epochs_in_ids
 from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.ids import TERM_COUNTER_BITS
-from coord.deployment.git import git
-from coord.deployment.history import HISTORY_FILE
+from coord.deployment.directory.git import git
+from coord.deployment.directory.history import HISTORY_FILE
 from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE, HOSTS
 from coord.deployment.restore.record import FOLDER
 

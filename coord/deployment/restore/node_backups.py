@@ -6,8 +6,8 @@ from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import Final, NamedTuple
 
+from coord.deployment.remote.ssh import Connection
 from coord.deployment.restore.sources import Source
-from coord.deployment.ssh import Connection
 from coord.errors import StorageError
 from coord.wire.backups import MAX_HEADER_BYTES, decode_header
 

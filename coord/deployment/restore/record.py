@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from coord.config.load import read_text
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.directory.edits import all_or_nothing
 from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE, HOSTS
 from coord.errors import ConfigError
 from coord.system.files import read_utf8, write_atomically

@@ -15,15 +15,17 @@ from coord.config.backups import backup_dir
 from coord.config.durations import format_duration
 from coord.core.fsm.old_authority import OldAuthority, judge
 from coord.core.fsm.restore import epoch_at
-from coord.deployment import identities, layout, package
-from coord.deployment.changes import HostChanges
-from coord.deployment.edits import Edits, all_or_nothing
-from coord.deployment.host_removal import deployed_identities, replace_endpoints, revoke
+from coord.deployment import layout, package
+from coord.deployment.directory import identities
+from coord.deployment.directory.edits import Edits, all_or_nothing
+from coord.deployment.editing.host_removal import deployed_identities, replace_endpoints, revoke
+from coord.deployment.editing.host_replacement import move_host
+from coord.deployment.editing.new_host import parse_host
 from coord.deployment.model import Host
-from coord.deployment.new_host import parse_host
-from coord.deployment.plan import is_turned_off, parse_cluster, plan_host
-from coord.deployment.ports import OPEN
-from coord.deployment.replacement import move_host
+from coord.deployment.planning.plan import is_turned_off, parse_cluster, plan_host
+from coord.deployment.remote.ports import OPEN
+from coord.deployment.remote.ssh import Connection, HostError, NeedsPassword
+from coord.deployment.remote.survey import CLUSTER_FILE, MemberName, Survey, ask
 from coord.deployment.restore.epochs import HOST_TRACES, directory_traces, highest_epoch
 from coord.deployment.restore.findings import Findings
 from coord.deployment.restore.members import describe_members
@@ -39,12 +41,11 @@ from coord.deployment.restore.record import (
 from coord.deployment.restore.sources import COORDCTL, Source, from_disk, from_node
 from coord.deployment.restore.steps import RestoreRollout
 from coord.deployment.rollout.agents_password import lock_out
+from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.older_releases import refuse_older_units
 from coord.deployment.rollout.session import record_deployment, refuse_to_undo
 from coord.deployment.rollout.site import Site, refuse, select_hosts
-from coord.deployment.ssh import Connection, HostError, NeedsPassword
-from coord.deployment.survey import CLUSTER_FILE, MemberName, Survey, ask
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import split_address
 from coord.system import SystemClock

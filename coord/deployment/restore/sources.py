@@ -8,8 +8,8 @@ from typing import Final, Self
 from coord.config.schema import NodeConfig
 from coord.core.identity import ClusterIdentity
 from coord.core.state import State
-from coord.deployment.ssh import Connection
-from coord.deployment.survey import CLUSTER_FILE
+from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.survey import CLUSTER_FILE
 from coord.engine.bootstrap import FIRST_TERM
 from coord.wire.backups import decode_backup
 

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from coord.core.warnings import GroupCode
 from coord.deployment.model import Host
-from coord.deployment.plan import Action
+from coord.deployment.planning.plan import Action
 from coord.deployment.rollout.gate import NotHealthy
 from coord.deployment.rollout.steps import REPORT_S, Rollout, Task
 

@@ -11,18 +11,18 @@ from dataclasses import replace
 
 from coord.config import load
 from coord.deployment import package
-from coord.deployment.changes import HostChanges
-from coord.deployment.database import Database
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.databases.password_file import PasswordFile
+from coord.deployment.directory.edits import all_or_nothing
 from coord.deployment.layout import CLUSTER_FILE
 from coord.deployment.model import Host, Unit, database_settings
-from coord.deployment.password_file import PasswordFile
-from coord.deployment.plan import plan_host
+from coord.deployment.planning.plan import plan_host
+from coord.deployment.remote.database import Database
+from coord.deployment.remote.survey import MemberName
+from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.database_access import database_agents
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.session import deploy_hosts, refuse_to_undo
 from coord.deployment.rollout.site import Site, continued_by, refuse
-from coord.deployment.survey import MemberName
 from coord.errors import ConfigError
 from coord.system import SystemClock
 

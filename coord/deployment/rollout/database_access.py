@@ -2,8 +2,8 @@
 
 from contextlib import closing
 
-from coord.deployment.database import Database
 from coord.deployment.model import Host, Unit
+from coord.deployment.remote.database import Database
 from coord.deployment.rollout.site import Site
 from coord.errors import NotFound, Unavailable
 

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from coord.deployment.model import Host, Unit
+from coord.deployment.remote.ssh import Connection, HostError
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.site import DEPLOY, Site, refuse
-from coord.deployment.ssh import Connection, HostError
 
 Placed = tuple[Host, Unit]
 

@@ -10,21 +10,22 @@ from pathlib import Path
 
 from coord.config import load
 from coord.config.load import read_text
-from coord.deployment import inventory, versions
-from coord.deployment.database import Database
-from coord.deployment.database_tls import DatabaseTls, has_own_rules
-from coord.deployment.edits import Edits, all_or_nothing, read_verbatim
+from coord.deployment.databases.password_file import PasswordFile, ignore_secrets
+from coord.deployment.databases.tls import DatabaseTls, has_own_rules
+from coord.deployment.directory import inventory
+from coord.deployment.directory.edits import Edits, all_or_nothing, read_verbatim
+from coord.deployment.editing.service_texts import scram_secret
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
 from coord.deployment.model import File, Host, Unit
-from coord.deployment.password_file import PasswordFile, ignore_secrets
+from coord.deployment.planning import versions
+from coord.deployment.remote.database import Database
+from coord.deployment.remote.ssh import HostError
+from coord.deployment.remote.survey import ask
 from coord.deployment.rollout.database_access import database_agents, open_database
 from coord.deployment.rollout.gate import NotHealthy
 from coord.deployment.rollout.lost_hosts import LostHosts, find_lost
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
 from coord.deployment.rollout.site import Site, continued_by, refuse
-from coord.deployment.service_texts import scram_secret
-from coord.deployment.ssh import HostError
-from coord.deployment.survey import ask
 from coord.errors import NotFound, Unavailable
 
 BACKUP_RETRIES = 3

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 from coord.api.v1 import types_pb2
 from coord.core.planning.ranking import SMALL_LAG_MS
 from coord.deployment.model import Deployment, Host
+from coord.deployment.remote.survey import MemberName, Survey
 from coord.deployment.rollout.gate import HealthGate
-from coord.deployment.survey import MemberName, Survey
 from coord.wire.conditions import is_group_served
 
 

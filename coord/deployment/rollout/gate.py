@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterable, Iterator
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.state import State
 from coord.deployment.model import Host
+from coord.deployment.remote.survey import MemberName
 from coord.deployment.rollout.interfaces import Client, Cluster, Console
-from coord.deployment.survey import MemberName
 from coord.errors import CoordError, PermissionDenied, Unauthenticated, Unavailable
 from coord.system.clock import monotonic_s, sleep
 from coord.wire.conditions import Condition, staleness_of

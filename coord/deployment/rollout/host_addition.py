@@ -13,16 +13,18 @@ from coord.api.v1 import admin_pb2
 from coord.config import load
 from coord.config.diff import Action
 from coord.core.nodes import NodeRole
-from coord.deployment import inventory
-from coord.deployment.edits import all_or_nothing, locked
-from coord.deployment.host_addition import Choices, HostAddition
+from coord.deployment.directory import inventory
+from coord.deployment.directory.edits import all_or_nothing, locked
+from coord.deployment.editing.host_addition import Choices, HostAddition
+from coord.deployment.editing.new_host import NewHost
+from coord.deployment.editing.recovery import recorded_name
 from coord.deployment.layout import CLUSTER_FILE
 from coord.deployment.model import Host
-from coord.deployment.new_host import NewHost
-from coord.deployment.plan import check_cluster
-from coord.deployment.ports import blocked_ports
-from coord.deployment.recovery import recorded_name
-from coord.deployment.refusals import refuse_excess
+from coord.deployment.planning.plan import check_cluster
+from coord.deployment.planning.refusals import refuse_excess
+from coord.deployment.remote.ports import blocked_ports
+from coord.deployment.remote.survey import CLUSTER_FILE as INSTALLED_CLUSTER_FILE
+from coord.deployment.remote.survey import Survey, ask
 from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout import removal
 from coord.deployment.rollout.gate import HealthGate
@@ -35,8 +37,6 @@ from coord.deployment.rollout.lost_hosts import (
 )
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
 from coord.deployment.rollout.site import Site, continued_by, refuse, select_hosts
-from coord.deployment.survey import CLUSTER_FILE as INSTALLED_CLUSTER_FILE
-from coord.deployment.survey import Survey, ask
 from coord.errors import ConfigError
 from coord.system import SystemRandomSource
 

@@ -13,15 +13,16 @@ from typing import Any
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.config.document import read_file
 from coord.config.load import read_toml
-from coord.deployment import host_removal
-from coord.deployment.agent_file import AgentFile
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.directory.agent_file import AgentFile
+from coord.deployment.directory.edits import all_or_nothing
+from coord.deployment.editing import host_removal
+from coord.deployment.editing.recovery import recorded_name
+from coord.deployment.editing.service_removal import UNDEPLOYED
 from coord.deployment.layout import AGENT_FILE, DATABASES, DEPLOY_FILE
 from coord.deployment.model import Host, Unit
-from coord.deployment.plan import check_cluster
-from coord.deployment.ports import OPEN
-from coord.deployment.recovery import recorded_name
-from coord.deployment.removal import UNDEPLOYED
+from coord.deployment.planning.plan import check_cluster
+from coord.deployment.remote.ports import OPEN
+from coord.deployment.remote.survey import CLUSTER_FILE, MemberName, Survey
 from coord.deployment.rollout import removal
 from coord.deployment.rollout.agents_password import databases_of, lock_out
 from coord.deployment.rollout.former_members import why_data_needed
@@ -29,7 +30,6 @@ from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.lost_hosts import LostHosts, find_lost, move_node_data_aside
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
 from coord.deployment.rollout.site import Site, continued_by, refuse, select_hosts
-from coord.deployment.survey import CLUSTER_FILE, MemberName, Survey
 from coord.errors import CoordError, NotFound, Rejected
 from coord.net.addresses import split_address
 from coord.system import SystemRandomSource

@@ -8,10 +8,12 @@ from contextlib import closing
 
 from coord.api.v1 import admin_pb2
 from coord.config import load
-from coord.deployment import identities, replacement
-from coord.deployment.edits import all_or_nothing
+from coord.deployment.directory import identities
+from coord.deployment.directory.edits import all_or_nothing
+from coord.deployment.editing import host_replacement as replacement
+from coord.deployment.editing.new_host import parse_host
 from coord.deployment.model import Host
-from coord.deployment.new_host import parse_host
+from coord.deployment.remote.survey import CLUSTER_FILE, Survey
 from coord.deployment.rollout.agents_password import lock_out
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.lost_hosts import (
@@ -22,7 +24,6 @@ from coord.deployment.rollout.lost_hosts import (
 )
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts
 from coord.deployment.rollout.site import Site, continued_by, refuse, select_hosts
-from coord.deployment.survey import CLUSTER_FILE, Survey
 from coord.system import SystemRandomSource
 
 

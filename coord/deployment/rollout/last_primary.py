@@ -12,8 +12,8 @@ from coord.api.v1 import member_pb2
 from coord.config.load import read_text
 from coord.deployment.layout import LAST_PRIMARY_FILE, ServicePaths
 from coord.deployment.model import Deployment, Host
+from coord.deployment.remote.survey import Survey, data_marker
 from coord.deployment.rollout.gate import HealthGate
-from coord.deployment.survey import Survey, data_marker
 from coord.errors import NotFound, OutcomeUnknown, Unavailable
 from coord.system.files import write_atomically
 from coord.wire.conditions import is_served

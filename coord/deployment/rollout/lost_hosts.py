@@ -15,11 +15,11 @@ from coord.core.ids import NodeName
 from coord.core.nodes import Node, NodeRole, Roster
 from coord.deployment import layout
 from coord.deployment.model import Host
-from coord.deployment.plan import parse_cluster
+from coord.deployment.planning.plan import parse_cluster
+from coord.deployment.remote.survey import CLUSTER_FILE, Survey, ask
 from coord.deployment.rollout.former_members import last_placements
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.site import Site, refuse
-from coord.deployment.survey import CLUSTER_FILE, Survey, ask
 from coord.engine.bootstrap import REPLACED_PREFIX
 
 _MOVE_ASIDE = f"""cd "$0" 2>/dev/null && [ -e identity ] || exit 0

@@ -10,11 +10,11 @@ from typing import Final
 
 from coord.config import Config
 from coord.core.levels import MIN_LEVEL
-from coord.deployment.host_checks import installed_version, release
 from coord.deployment.model import Host
+from coord.deployment.planning.host_checks import installed_version, release
+from coord.deployment.remote.survey import Survey, agent_status, unit_named
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.site import Site, refuse
-from coord.deployment.survey import Survey, agent_status, unit_named
 
 PREVIOUS: Final = "0.7.0"
 """0.5.0 and 0.6.0 have its feature level too, so only the versions tell them apart."""

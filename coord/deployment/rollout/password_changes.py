@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
+from coord.deployment.databases.password_file import PasswordFile, password_files
 from coord.deployment.model import Deployment
-from coord.deployment.password_file import PasswordFile, password_files
 from coord.deployment.rollout.database_access import open_database
 from coord.deployment.rollout.site import Site
 

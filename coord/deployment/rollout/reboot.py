@@ -12,18 +12,18 @@ from typing import Any
 
 from coord.api.v1 import types_pb2
 from coord.config import load
-from coord.deployment.logins import RETRY_S, Logins
+from coord.deployment.editing.recovery import recorded_name
 from coord.deployment.model import Host
-from coord.deployment.plan import check_cluster
-from coord.deployment.recovery import recorded_name
+from coord.deployment.planning.plan import check_cluster
+from coord.deployment.remote.logins import RETRY_S, Logins
+from coord.deployment.remote.ssh import Connection, HostError, NeedsPassword, last_lines
+from coord.deployment.remote.survey import Survey, take_survey
 from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.host_removal import SETTLE_S
 from coord.deployment.rollout.reboot_plan import RebootPlan
 from coord.deployment.rollout.site import Site, refuse, select_hosts
 from coord.deployment.rollout.steps import CHECKS_S
-from coord.deployment.ssh import Connection, HostError, NeedsPassword, last_lines
-from coord.deployment.survey import Survey, take_survey
 from coord.errors import CoordError
 from coord.system.clock import monotonic_s, sleep
 

@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.api.v1.types_pb2 import Group, Member
 from coord.deployment.model import Deployment, Host, Unit
+from coord.deployment.remote.survey import MemberName, Survey, unit_named
 from coord.deployment.rollout.gate import HealthGate
-from coord.deployment.survey import MemberName, Survey, unit_named
 from coord.errors import CoordError
 from coord.net.addresses import split_host_port
 

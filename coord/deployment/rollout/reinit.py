@@ -15,9 +15,9 @@ from coord.agent.databases.storage.layout import MYSQL
 from coord.api.v1 import types_pb2
 from coord.core.replication import COMMITS_WAIT
 from coord.deployment.model import Host, Unit
+from coord.deployment.remote.survey import AGENT, main_file
 from coord.deployment.rollout.gate import REPLICATING, HealthGate, NotHealthy
 from coord.deployment.rollout.site import Site
-from coord.deployment.survey import AGENT, main_file
 from coord.errors import Conflict, NotFound, Unavailable
 
 OWN_COMMITS: Final = (

@@ -9,19 +9,13 @@ from coord.api.v1 import admin_pb2
 from coord.config import load
 from coord.config.backups import backup_dir
 from coord.config.load import parse, read_text
-from coord.deployment import removal
-from coord.deployment.agent_file import AgentFile
-from coord.deployment.edits import toml
+from coord.deployment.directory.agent_file import AgentFile
+from coord.deployment.directory.edits import toml
+from coord.deployment.editing import service_removal
 from coord.deployment.layout import DATABASES, LOCAL, ServicePaths
 from coord.deployment.model import Host, Unit
-from coord.deployment.plan import check_cluster
-from coord.deployment.restore.record import forget_ancestors
-from coord.deployment.rollout import last_primary
-from coord.deployment.rollout.gate import HealthGate
-from coord.deployment.rollout.older_releases import refuse_older_units
-from coord.deployment.rollout.session import deploy_hosts
-from coord.deployment.rollout.site import Site, refuse
-from coord.deployment.survey import (
+from coord.deployment.planning.plan import check_cluster
+from coord.deployment.remote.survey import (
     CLUSTER_FILE,
     Survey,
     data_marker,
@@ -29,6 +23,12 @@ from coord.deployment.survey import (
     state_marker,
     unit_named,
 )
+from coord.deployment.restore.record import forget_ancestors
+from coord.deployment.rollout import last_primary
+from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.older_releases import refuse_older_units
+from coord.deployment.rollout.session import deploy_hosts
+from coord.deployment.rollout.site import Site, refuse
 from coord.errors import ConfigError, NotFound, Unavailable
 
 Placed = tuple[Host, Unit]
@@ -51,11 +51,11 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
         one for one in placed_units(surveys) if one[1].kind != "node" and _service(one[1]) == name
     ]
     deployed = any(survey.get("text", CLUSTER_FILE) for survey in surveys.values())
-    kept, lines = removal.last_removal(site.directory, name), []
+    kept, lines = service_removal.last_removal(site.directory, name), []
     if not units and kept:
         if delete_data:
             refuse([one for host in surveys for one in _kept_data(site, host, name, kept)])
-        if not (kept / removal.UNDEPLOYED).exists():
+        if not (kept / service_removal.UNDEPLOYED).exists():
             return [f"Nothing to change: {name} is already removed."]
     if not deployed and any(surveys[host].get("exists", data_marker(unit)) for host, unit in units):
         _refuse_if_uninstalled(site, surveys)
@@ -71,13 +71,13 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
                 lines = _remove_from_cluster(
                     site, name, surveys, units, gate, delete_data=delete_data
                 )
-                kept = removal.remove_service(site.directory, name)
+                kept = service_removal.remove_service(site.directory, name)
     if not kept:
         raise NotFound(f"neither deploy.toml nor a host has a service '{name}'")
     if deployed:
         with site.console.warn_if_stopped(STOPPED):
             deploy_hosts(site, yes=yes)
-    (kept / removal.UNDEPLOYED).unlink()
+    (kept / service_removal.UNDEPLOYED).unlink()
     kept = kept.relative_to(site.directory)
     return [*lines, f"Removed {name}. Its files and passwords are in {kept}/, which git ignores."]
 

@@ -6,19 +6,25 @@ from typing import Any
 from coord.api.v1 import admin_pb2
 from coord.config import load
 from coord.config.diff import Action
-from coord.deployment import dashboard, history, identities, inventory, package, versions
-from coord.deployment.certificate_extension import extend_certificates
-from coord.deployment.changes import HostChanges
-from coord.deployment.database_defaults import missing_options
-from coord.deployment.edits import Edits, all_or_nothing
-from coord.deployment.git import exposed_secrets
+from coord.deployment import package
+from coord.deployment.databases.defaults import missing_options
+from coord.deployment.directory import dashboard, history, identities, inventory
+from coord.deployment.directory.edits import Edits, all_or_nothing
+from coord.deployment.directory.git import exposed_secrets
+from coord.deployment.directory.webhook import ignore_url_file
+from coord.deployment.editing.certificate_extension import extend_certificates
+from coord.deployment.editing.recovery import describe_origin
 from coord.deployment.layout import CLUSTER_FILE, DASHBOARD_TOKEN_FILE, DEPLOY_FILE, REPLACING_FILE
 from coord.deployment.model import Host, unit_notes
-from coord.deployment.plan import plan_host
-from coord.deployment.ports import blocked_ports
-from coord.deployment.recovery import describe_origin
-from coord.deployment.refusals import refuse_excess
+from coord.deployment.planning import versions
+from coord.deployment.planning.plan import plan_host
+from coord.deployment.planning.refusals import refuse_excess
+from coord.deployment.remote.ports import blocked_ports
+from coord.deployment.remote.ssh import HostError
+from coord.deployment.remote.survey import Survey
+from coord.deployment.remote.timing import Proposal, measure, propose
 from coord.deployment.restore.record import end_restore, refuse_during_restore
+from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster
@@ -29,10 +35,6 @@ from coord.deployment.rollout.password_changes import PasswordChanges
 from coord.deployment.rollout.site import DEPLOY, LEAVE_OUT, Site, refuse, select_hosts
 from coord.deployment.rollout.steps import Rollout
 from coord.deployment.rollout.strays import left_rules, misplaced_members
-from coord.deployment.ssh import HostError
-from coord.deployment.survey import Survey
-from coord.deployment.timing import Proposal, measure, propose
-from coord.deployment.webhook import ignore_url_file
 from coord.errors import ConfigError, CoordError, Unavailable
 from coord.system import SystemClock
 

@@ -5,12 +5,14 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
 
-from coord.deployment import directory, history, reverts
+from coord.deployment.directory import history
+from coord.deployment.loading import directory
 from coord.deployment.model import Deployment, Host, Unit
+from coord.deployment.planning import reverts
+from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.survey import Survey, take_survey
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.interfaces import Cluster, Console
-from coord.deployment.ssh import Connection, HostError
-from coord.deployment.survey import Survey, take_survey
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import parse_ip, split_host_port
 

@@ -8,14 +8,13 @@ from typing import Any, NamedTuple
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.config.diff import Action as ConfigAction
 from coord.core.warnings import ReplicationCode
-from coord.deployment.changes import HostChanges
-from coord.deployment.layout import LAST_PRIMARY_FILE, LOCAL, ServicePaths
-from coord.deployment.plan import Action, Step
+from coord.deployment.layout import APP_PASSWORD, LAST_PRIMARY_FILE, LOCAL, ServicePaths
+from coord.deployment.planning.plan import Action, Step
+from coord.deployment.remote.survey import MemberName
+from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.interfaces import Cluster, Console
 from coord.deployment.rollout.last_primary import has_lineage
-from coord.deployment.service_texts import APP_PASSWORD
-from coord.deployment.survey import MemberName
 from coord.errors import CoordError, Rejected, Unavailable
 from coord.system.clock import monotonic_s, sleep
 

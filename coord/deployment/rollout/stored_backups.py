@@ -11,12 +11,12 @@ from tempfile import NamedTemporaryFile
 from typing import Any, Final, NamedTuple
 
 from coord.core import backup_names
-from coord.deployment.database import as_user
+from coord.deployment.layout import ServicePaths
 from coord.deployment.model import Host, Unit
+from coord.deployment.remote.database import as_user
+from coord.deployment.remote.ssh import HostError
 from coord.deployment.rollout.database_access import database_agents
 from coord.deployment.rollout.site import Site
-from coord.deployment.service_texts import NewService
-from coord.deployment.ssh import HostError
 from coord.errors import ConfigError, NotFound
 from coord.system import SystemClock
 
@@ -57,7 +57,7 @@ def _settings(agent: Unit) -> dict[str, Any]:
 
 def _directory(agent: Unit) -> str:
     """Backups remain after their section was removed."""
-    default = NewService(name=agent.instance).backups
+    default = ServicePaths(agent.instance).backups
     return os.path.normpath(str(_settings(agent).get("directory", default)))
 
 

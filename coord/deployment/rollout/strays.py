@@ -4,14 +4,14 @@ from collections.abc import Iterator
 
 from coord.config import Config
 from coord.core.warnings import GroupCode
-from coord.deployment import identities
-from coord.deployment.host_removal import service_folders
+from coord.deployment.directory import identities
+from coord.deployment.editing.host_removal import service_folders
 from coord.deployment.layout import CLUSTER_FILE
 from coord.deployment.model import Deployment, Host
-from coord.deployment.plan import HostPlan
+from coord.deployment.planning.plan import HostPlan
+from coord.deployment.remote.survey import Survey
 from coord.deployment.rollout.former_members import last_placements
 from coord.deployment.rollout.gate import HealthGate
-from coord.deployment.survey import Survey
 from coord.net.addresses import split_host_port
 
 

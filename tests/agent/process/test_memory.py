@@ -10,7 +10,7 @@ import pytest
 
 from coord.agent.process.guardian import PROTECTED_VARIABLE
 from coord.daemon.local import spawn
-from coord.deployment.systemd_files import read_drop_in
+from coord.deployment.loading.systemd_files import read_drop_in
 from coord.system import SystemClock
 from coord.system.memory import UNIT_MEMLOCK, UNIT_OOM_SCORE
 from tests.support.agent.guardian import guarded

@@ -14,7 +14,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 from coord.daemon.local import LocalCluster
-from coord.deployment.service_texts import NewService, agent_file
+from coord.deployment.editing.service_texts import NewService, agent_file
 from tests.support.agent.group import AgentGroup
 from tests.support.cluster.coordctl import invoke_coordctl
 from tools.polling import eventually

@@ -4,8 +4,8 @@ import subprocess
 import sys
 from types import SimpleNamespace
 
-from coord.deployment.database import Database
-from coord.deployment.ssh import HostError
+from coord.deployment.remote.database import Database
+from coord.deployment.remote.ssh import HostError
 
 
 def service_database(host, name):

@@ -10,7 +10,7 @@ import grpc
 
 import coord.sync
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
-from coord.deployment.driver_settings import Target, postgres_url
+from coord.deployment.databases.driver_settings import Target, postgres_url
 from tests.support import pki
 from tests.support.client.programs import Programs
 from tools.polling import TIMEOUT_S, wait_for

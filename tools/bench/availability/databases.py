@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pymysql
 
-from coord.deployment.driver_settings import DriverSettings
+from tools.bench.availability.deployment import DriverSettings
 from tools.bench.routed.connections import Connection, MysqlConnection, PostgresConnection
 
 

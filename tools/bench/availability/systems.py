@@ -12,12 +12,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from coord.config.certs import create_authority, issue
-from coord.deployment.connection_strings import connection_settings
-from coord.deployment.directory import load
-from coord.deployment.driver_settings import DriverSettings, Target, driver_settings
 from coord.deployment.model import Unit
 from coord.errors import Unavailable
 from tools.bench.availability.databases import Database, MariaDb, Postgres
+from tools.bench.availability.deployment import (
+    DriverSettings,
+    Target,
+    connection_settings,
+    driver_settings,
+    load,
+)
 from tools.bench.availability.hosts import Host
 from tools.bench.programs import ROOT
 from tools.bench.routed.connections import FAILURES

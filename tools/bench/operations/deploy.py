@@ -11,8 +11,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 from coord.deployment.model import Host
-from coord.deployment.ssh import Connection
-from coord.deployment.survey import ask
+from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.survey import ask
 
 FILES_PER_FOLDER, FILE_BYTES = 20, 2_000
 SSH = """#!/bin/sh

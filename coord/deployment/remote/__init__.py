@@ -1,0 +1,1 @@
+"""Connections to the hosts, and what is asked or run through them."""
