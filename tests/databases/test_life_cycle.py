@@ -20,7 +20,8 @@ from coord.deployment import package
 from coord.deployment.directory.edits import all_or_nothing
 from coord.deployment.remote.database import Database
 from coord.deployment.remote.ssh import Connection, HostError
-from coord.deployment.rollout import databases, steps
+from coord.deployment.rollout import databases
+from coord.deployment.rollout.stages import delays
 from tests.support import pki
 from tests.support.databases.restore import LEAKED
 from tests.support.directories import (
@@ -146,8 +147,8 @@ class Site:
 def site(make_cluster, monkeypatch):
     cluster = make_cluster(node=False)
     monkeypatch.setenv("PATH", str(cluster.dir), prepend=":")
-    monkeypatch.setattr(steps, "REPORT_S", 1)
-    monkeypatch.setattr(steps, "CHECKS_S", 1)
+    monkeypatch.setattr(delays, "REPORT_S", 1)
+    monkeypatch.setattr(delays, "CHECKS_S", 1)
     monkeypatch.setattr(package, "build_package", cache(package.build_package))
     hosts = Hosts(cluster.dir, ADDRESSES.split())
     reservation, first = _reserve_ports()

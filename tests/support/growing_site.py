@@ -8,7 +8,7 @@ from functools import cache
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.remote.survey import Survey
-from coord.deployment.rollout import steps
+from coord.deployment.rollout.stages import delays
 from tests.support.directories import coordctl, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
 
@@ -59,8 +59,8 @@ class GrowingSite:
 @contextmanager
 def growing_site(folder, monkeypatch):
     monkeypatch.setenv("PATH", str(folder), prepend=":")
-    monkeypatch.setattr(steps, "REPORT_S", 1)
-    monkeypatch.setattr(steps, "CHECKS_S", 1)
+    monkeypatch.setattr(delays, "REPORT_S", 1)
+    monkeypatch.setattr(delays, "CHECKS_S", 1)
     monkeypatch.setattr(package, "build_package", cache(package.build_package))
     monkeypatch.setattr(Survey, "listening_ports", lambda _: set())  # Those of all hosts.
     reservation, first = _reserve_ports()

@@ -46,6 +46,7 @@ from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.older_releases import refuse_older_units
 from coord.deployment.rollout.session import record_deployment, refuse_to_undo
 from coord.deployment.rollout.site import Site, refuse, select_hosts
+from coord.deployment.rollout.stages.tasks import TaskRunner
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import split_address
 from coord.system import SystemClock
@@ -365,7 +366,7 @@ class Restore:
         chosen, *old = self._saved()
         record_deployment(site, self._surveys, changes)
         with closing(site.gate(self._config.timing.timeout_factor)) as gate:
-            rollout = RestoreRollout(site.cluster, self._console, changes, gate, yes=False)
+            rollout = RestoreRollout(TaskRunner(self._console, changes, gate))
             if record.stage == "chosen":
                 rollout.write_nodes(self._write_data)
                 for host in filter(lambda host: not _has_node(host), self._surveys):

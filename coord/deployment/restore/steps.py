@@ -9,43 +9,47 @@ from coord.core.warnings import GroupCode
 from coord.deployment.model import Host
 from coord.deployment.planning.plan import Action
 from coord.deployment.rollout.gate import NotHealthy
-from coord.deployment.rollout.steps import REPORT_S, Rollout, Task
+from coord.deployment.rollout.stages.certificates import trust_new_authorities
+from coord.deployment.rollout.stages.delays import REPORT_S
+from coord.deployment.rollout.stages.tasks import Task, TaskRunner, finish
 
 FOLLOW_S = 8.0
 """How long routers and programs get to join, once the old leases have expired."""
 
 
-class RestoreRollout(Rollout):
+class RestoreRollout:
     """A rollout that waits for no service, because a database serves only once an operator names
     its primary. The services' steps stay on the hosts' record for the next deployment."""
+
+    def __init__(self, runner: TaskRunner) -> None:
+        self._runner, self._gate = runner, runner.gate
 
     def write_nodes(self, write_data: Callable[[Host], None]) -> None:
         """Installs the nodes disabled, so that no reboot starts one before all have data."""
         with ThreadPoolExecutor() as pool:
-            list(pool.map(self._prepare, self._hosts))
-        self._trust_new_authorities()
+            list(pool.map(self._runner.prepare, self._runner.hosts))
+        trust_new_authorities(self._runner)
         for task in self._stopped("node"):
             task.step.enable = False
-            self._apply(task)
+            self._runner.apply(task)
             write_data(task.host.plan.host)
 
     def start_nodes(self) -> None:
         for task in (tasks := self._stopped("node")):
             task.host.systemctl("enable", task.step.unit)
-            self._restart(task)
-        self._await(tasks)
-        for host, step in tasks:
-            host.finish(step)
+            self._runner.restart(task)
+        self._runner.require(tasks)
+        finish(tasks)
 
     def start_services(self, except_groups: Collection[str]) -> None:
         """Starts the services, and reloads surviving agents for the new addresses."""
-        for task in (*self._needed("agent"), *self._stopped("router")):
+        for task in (*self._runner.needed("agent"), *self._stopped("router")):
             step = task.step
-            if step.verb == "reload" and not self._owns(step):
-                self._apply(task)
+            if step.verb == "reload" and not self._runner.owns(step):
+                self._runner.apply(task)
             elif not step.running and step.unit.group not in except_groups:
-                self._apply(task)
-                self._restart(task)
+                self._runner.apply(task)
+                self._runner.restart(task)
 
     def await_old_leases(self) -> None:
         def waits() -> Iterator[str]:
@@ -61,7 +65,9 @@ class RestoreRollout(Rollout):
         read their endpoints only at their start, so the next deployment restarts them."""
 
         def behind() -> list[Task]:
-            return [task for task in self._tasks if task.step.running and self._is_absent(task)]
+            return [
+                task for task in self._runner.tasks if task.step.running and self._is_absent(task)
+            ]
 
         with suppress(NotHealthy):
             self._gate.wait(
@@ -83,4 +89,4 @@ class RestoreRollout(Rollout):
         return all(router.id != own for router in self._gate.group(unit.group).routers)
 
     def _stopped(self, kind: str) -> list[Task]:
-        return [task for task in self._needed(kind) if not task.step.running]
+        return [task for task in self._runner.needed(kind) if not task.step.running]

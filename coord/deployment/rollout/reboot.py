@@ -23,7 +23,7 @@ from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.host_removal import SETTLE_S
 from coord.deployment.rollout.reboot_plan import RebootPlan
 from coord.deployment.rollout.site import Site, refuse, select_hosts
-from coord.deployment.rollout.steps import CHECKS_S
+from coord.deployment.rollout.stages.delays import CHECKS_S
 from coord.errors import CoordError
 from coord.system.clock import monotonic_s, sleep
 

@@ -33,6 +33,7 @@ from coord.deployment.rollout.lost_hosts import find_rebuilt, has_node_data, ref
 from coord.deployment.rollout.older_releases import refuse_older_cluster, refuse_older_units
 from coord.deployment.rollout.password_changes import PasswordChanges
 from coord.deployment.rollout.site import DEPLOY, LEAVE_OUT, Site, refuse, select_hosts
+from coord.deployment.rollout.stages.tasks import TaskRunner
 from coord.deployment.rollout.steps import Rollout
 from coord.deployment.rollout.strays import left_rules, misplaced_members
 from coord.errors import ConfigError, CoordError, Unavailable
@@ -141,11 +142,11 @@ def deploy_hosts(
             record_deployment(site, surveys, changes, line)
         if needed and not dry_run:
             console.say("")
+            runner = TaskRunner(console, changes, gate)
+            rollout = Rollout(runner, site.cluster, passwords.databases, yes=yes)
             try:
                 with console.warn_if_stopped(STOPPED):
-                    Rollout(site.cluster, console, changes, gate, yes=yes).run(
-                        first_members(site.directory), passwords.databases
-                    )
+                    rollout.run(first_members(site.directory))
                     passwords.end(site)
             except CoordError as error:  # Other codes promise that nothing has changed.
                 _try_ports_again(site, surveys, plan["notes"])

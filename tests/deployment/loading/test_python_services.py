@@ -27,6 +27,7 @@ from coord.deployment.planning.plan import Action, plan_host
 from coord.deployment.remote.ssh import Connection, HostError
 from coord.deployment.remote.survey import Survey, take_survey
 from coord.deployment.rollout.changes import HostChanges
+from coord.deployment.rollout.stages.tasks import TaskRunner
 from coord.deployment.rollout.steps import Rollout
 from coord.errors import ConfigError
 from tests.support.directories import BIN, coordctl, edit
@@ -400,7 +401,7 @@ def rollout_of(shop, *written, running=True):
             if step.unit.kind != "agent":
                 step.action = Action.NONE
         hosts.append(HostChanges(None, plan, PACKAGE, {}))
-    return Rollout(None, None, hosts, None, yes=True)
+    return Rollout(TaskRunner(None, hosts, None), None, yes=True)
 
 
 @pytest.mark.parametrize(
@@ -416,8 +417,8 @@ def test_a_database_is_deployed_before_its_programs_unless_they_need_a_new_passw
 ):
     shop.write("agent.d/orders.conf", USES_ORDERS)
     (shop.directory / "services/orders/users.txt").touch()
-    stages = rollout_of(shop, "app-password", "orders.env", *users, running=running)._stages()
-    units = (task.step.unit for stage in stages for task in stage)
+    batches = rollout_of(shop, "app-password", "orders.env", *users, running=running)._batches()
+    units = (task.step.unit for batch in batches for task in batch)
     assert [*dict.fromkeys(f"{unit.kind} {unit.group}" for unit in units)] == order
 
 
@@ -426,5 +427,5 @@ def test_standbys_restart_together_only_if_nothing_but_the_password_changes(shop
     shop.write("agent.d/orders.conf", USES_ORDERS)
     shop.write("web.py", "")
     rollout = rollout_of(shop, "app-password", "orders.env", *other_change)
-    steps = [step for _, step in rollout._tasks if step.unit.group == "web"]
-    assert {*map(rollout._needs_only_password, steps)} == {not other_change}
+    steps = [step for _, step in rollout._runner.tasks if step.unit.group == "web"]
+    assert {*map(rollout._passwords.needs_only_password, steps)} == {not other_change}

@@ -24,7 +24,8 @@ from coord.deployment.editing.service_removal import without_tables
 from coord.deployment.loading import directory
 from coord.deployment.remote import timing
 from coord.deployment.remote.ssh import Connection, HostError
-from coord.deployment.rollout import session, steps
+from coord.deployment.rollout import session
+from coord.deployment.rollout.stages import delays
 from tests.support import pki
 from tests.support.directories import BIN, coordctl, edit
 from tests.support.requirements import require, unavailable
@@ -99,8 +100,8 @@ def deployed(tmp_path_factory):
     hosts.run("n3", "mount", "-t", "tmpfs", "-o", "noexec", "none", "/var/tmp")
     with reservation, pytest.MonkeyPatch.context() as patch:
         patch.setenv("PATH", str(folder), prepend=":")
-        patch.setattr(steps, "REPORT_S", 0.5)
-        patch.setattr(steps, "CHECKS_S", 1)
+        patch.setattr(delays, "REPORT_S", 0.5)
+        patch.setattr(delays, "CHECKS_S", 1)
         patch.setattr(session, "measure", measure_as_slow)
         patch.setattr(package, "build_package", cache(package.build_package))
         try:
@@ -319,7 +320,7 @@ def test_a_change_that_breaks_a_standby_does_not_reach_the_primary(site):
         with site.agent_file(host).open("a") as file:
             file.write(check)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(steps, "CHECKS_S", 20)  # The gate must see the failure however late it is.
+        patch.setattr(delays, "CHECKS_S", 20)  # The gate must see the failure however late it is.
         assert f"job/{standby} is unhealthy" in site.run("deploy --timeout 1s", code=1)
     assert f"job/{standby} is unhealthy" in site.run("deploy --timeout 1s", code=1)
     installed = site.hosts.path(before[0], "/etc/coord/agents/job.toml")
@@ -346,7 +347,7 @@ def test_a_new_program_is_started_and_a_failing_one_is_taken_back(site):
     standby = "n2" if primary == "n1" else "n1"
     edit(program, "echo 1", "exit 1")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(steps, "CHECKS_S", 5)
+        patch.setattr(delays, "CHECKS_S", 5)
         assert "The previous files are back" in site.run("deploy", code=1)
     assert site.primary()[0] == primary
     for host in (primary, standby):

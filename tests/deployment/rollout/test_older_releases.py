@@ -12,7 +12,8 @@ from coord.daemon.local import _reserve_ports
 from coord.deployment.model import Host
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.remote.survey import Survey
-from coord.deployment.rollout import older_releases, steps
+from coord.deployment.rollout import older_releases
+from coord.deployment.rollout.stages import delays
 from tests.support.directories import BIN, ReleasedPrograms, coordctl, tolerate_delays
 from tests.support.requirements import require, unavailable
 from tests.support.ssh_hosts import Hosts, separate
@@ -84,8 +85,8 @@ def site(tmp_path, monkeypatch):
     if os.geteuid():
         unavailable("needs root, to create users on the hosts")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setattr(steps, "REPORT_S", 0.5)
-    monkeypatch.setattr(steps, "CHECKS_S", 1)
+    monkeypatch.setattr(delays, "REPORT_S", 0.5)
+    monkeypatch.setattr(delays, "CHECKS_S", 1)
     reservation, first_port = _reserve_ports()
     with reservation, closing(Hosts(tmp_path, ADDRESSES)) as hosts:
         yield Site(tmp_path, hosts, first_port)

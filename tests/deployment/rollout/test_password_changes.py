@@ -16,6 +16,7 @@ from coord.deployment.planning.plan import Action, HostPlan, Step
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.rollout import agents_password, databases, gate, password_changes, steps
 from coord.deployment.rollout.changes import HostChanges
+from coord.deployment.rollout.stages.tasks import TaskRunner
 from coord.errors import CoordError
 from tests.support.directories import coordctl
 
@@ -169,7 +170,7 @@ class Programs:
         health = gate.HealthGate(cluster, console)
         health.client = lambda: self
         health.begin(self.members)
-        steps.Rollout(cluster, console, self.hosts, health, yes=True).run({}, ["db"])
+        steps.Rollout(TaskRunner(console, self.hosts, health), cluster, ["db"], yes=True).run({})
 
 
 @pytest.fixture

@@ -14,6 +14,7 @@ from coord.deployment.model import File, Host, Unit
 from coord.deployment.planning.plan import Action, HostPlan, Step
 from coord.deployment.rollout import gate, steps
 from coord.deployment.rollout.changes import HostChanges
+from coord.deployment.rollout.stages.tasks import TaskRunner
 from coord.errors import PermissionDenied
 
 FILE = File("/etc/coord/agents/job.toml", b"new")
@@ -55,7 +56,7 @@ class Site:
     def deploy(self, action, names="abc"):
         hosts = [self.host(name, action) for name in names]
         with click.Context(click.Command("deploy")):
-            steps.Rollout(self.cluster, self.console, hosts, self.gate, yes=False).run()
+            steps.Rollout(TaskRunner(self.console, hosts, self.gate), self.cluster, yes=False).run()
 
 
 class SdkSite(Site):
