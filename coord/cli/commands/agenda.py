@@ -111,8 +111,8 @@ def _format_row(operation: types_pb2.Appointment) -> list[str | Cell]:
 
 def _format_details(operation: types_pb2.Appointment) -> str:
     parts = [operation.reason]
-    parts += [f"within {', '.join(operation.within)}"] * bool(operation.within)
-    parts += [f"not {', '.join(operation.blocked)}"] * bool(operation.blocked)
+    parts += [f"within {', '.join(operation.within)}"] if operation.within else []
+    parts += [f"not {', '.join(operation.blocked)}"] if operation.blocked else []
     parts.append(operation.outcome)
     return "; ".join(part for part in parts if part)
 

@@ -351,7 +351,7 @@ def restore(
         users = running_users(site, name) if database.is_applications else []
         if not yes:
             groups = ", ".join(dict.fromkeys(unit.group for _, unit in users))
-            stop = f", and stop {groups} meanwhile" * bool(users)
+            stop = f", and stop {groups} meanwhile" if users else ""
             confirm_or_exit(
                 f"Replace all of the database {database.name} with {source}{size}{stop}?"
             )

@@ -225,7 +225,7 @@ def format_headline(response: admin_pb2.GetStatusResponse) -> str:
         f"{served} of {pluralize(len(services), 'group')} with a primary",
     ]
     if locks := len(response.groups) - len(services) + response.unlisted_locks:
-        parts[-1] = f"{parts[-1]}, " * bool(services) + pluralize(locks, "lock")
+        parts[-1] = (f"{parts[-1]}, " if services else "") + pluralize(locks, "lock")
     if staleness := staleness_of(response):
         parts[-1] = "primaries unknown"
         if staleness.waiting_for:

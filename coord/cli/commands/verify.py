@@ -189,7 +189,7 @@ class Verification:
         for violation in self.violations:
             yield colorize(wrap(f"BROKEN: {violation}", indent="  "), BAD, bold=True)
         if self.violations:
-            command = "coordctl backup save NAME" + " --stale" * bool(self.stale)
+            command = "coordctl backup save NAME" + (" --stale" if self.stale else "")
             yield f"Save a backup before doing anything else: {command}"
             return
         if self.rollback:

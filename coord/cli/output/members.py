@@ -47,15 +47,15 @@ def _format_row(entry: types_pb2.Member) -> list[str | Cell]:
     notes = [HEALTH_NAMES.get(entry.health, "?") if live else "-"]
     if entry.unfit and entry.health != types_pb2.HEALTH_FAILED:
         notes = [f"unfit: {entry.unfit}"]
-    notes += [entry.detail] * bool(entry.detail)
+    notes += [entry.detail] if entry.detail else []
     if replication := decode_replication(entry.replication):
         notes.append(replication.summary())
-    notes += [f"progress {entry.progress}"] * entry.HasField("progress")
-    notes += [f"{len(entry.slots)} slots"] * (len(entry.slots) > 1)
-    notes += [f"drained: {entry.drained}"] * bool(entry.drained)
-    notes += ["nofailover"] * entry.nofailover
-    notes += ["restart pending"] * entry.restart_pending
-    notes += [entry.probe] * bool(entry.probe)
+    notes += [f"progress {entry.progress}"] if entry.HasField("progress") else []
+    notes += [f"{len(entry.slots)} slots"] if len(entry.slots) > 1 else []
+    notes += [f"drained: {entry.drained}"] if entry.drained else []
+    notes += ["nofailover"] if entry.nofailover else []
+    notes += ["restart pending"] if entry.restart_pending else []
+    notes += [entry.probe] if entry.probe else []
     unhealthy = entry.health == types_pb2.HEALTH_FAILED or entry.unfit
     colour = (
         BAD

@@ -39,7 +39,7 @@ class CliChannels:
     ) -> None:
         """`timeout_factor`: see `config.Timing`. `tunnels`: gRPC's target for an endpoint."""
         self._tunnels = tunnels or {}
-        self._connect_factor = timeout_factor + TUNNEL_FACTOR * bool(tunnels)
+        self._connect_factor = timeout_factor + (TUNNEL_FACTOR if tunnels else 0)
         self.timeout_factor = timeout_factor
         self.endpoints = tuple(endpoints)
         self.files = files

@@ -38,6 +38,13 @@ _LIBPQ_ONLY: Final = (
     "With other drivers, such as pgx, asyncpg and JDBC, its parameters make the login fail or have "
     "no effect."
 )
+_OLD_MYSQLCLIENT: Final = (
+    "If mysqlclient refuses ssl_mode, as Debian's 1.4 does, replace that with "
+    "read_default_file, naming a file with the lines [client] and ssl-verify-server-cert=1."
+)
+_UNCHECKED_ADDRESS: Final = (
+    "It cannot check an IP address, so it accepts the certificate of any database of this cluster."
+)
 _GO_PROBES: Final = (
     "Its options cannot shorten TCP's limits, so a call to a lost host hangs for minutes unless "
     f"its context has a deadline. To end such calls without one, {_OWN_ROUTER}."
@@ -211,24 +218,18 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
         # Otherwise an open connection keeps trying the first host, and drops its session for it.
         jdbc |= {"queriesBeforeRetrySource": 0, "secondsBeforeRetrySource": 0}
         jdbc |= {"failOverReadOnly": "false"} | ({"sslMode": "VERIFY_IDENTITY"} if ca else {})
-        jdbc_note = f"Add {ca} to Java's trust store." * bool(ca)
+        jdbc_note = f"Add {ca} to Java's trust store." if ca else ""
     command += [f"--ssl-ca={ca}", verify] if ca else []
     pymysql = {"ssl": {"ca": ca}} if ca else {}
     mysqlclient = {"ssl_mode": "VERIFY_IDENTITY", **pymysql} if ca else {}
-    old = bool(ca) * (
-        "If mysqlclient refuses ssl_mode, as Debian's 1.4 does, replace that with "
-        "read_default_file, naming a file with the lines [client] and ssl-verify-server-cert=1."
-    )
-    unchecked = bool(ca and parse_ip(host)) * (
-        "It cannot check an IP address, so it accepts the certificate of any database of this "
-        "cluster."
-    )
+    old = _OLD_MYSQLCLIENT if ca else ""
+    unchecked = _UNCHECKED_ADDRESS if ca and parse_ip(host) else ""
     sqlalchemy = f"mysql+pymysql://{user}@{join_address(host, port)}/{user}"
     probes = f"enableKeepAlive: true, keepAliveInitialDelay: {_PROBE_AFTER_S * 1000}"
     jdbc_url = _url(f"jdbc:{scheme}://{target.listed}/{user}", **jdbc)
     # A DSN cannot name a CA. Go reads that variable in addition to the system's directories.
     go = {"timeout": f"{CONNECT_TIMEOUT_S}s"} | ({"tls": "true"} if ca else {})
-    go_note = bool(ca) * (
+    go_note = (
         f"Set SSL_CERT_FILE={ca} on Linux, or pass that CA to mysql.RegisterTLSConfig and put its "
         "name in place of `true`."
     )
@@ -243,7 +244,7 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
         "go-sql-driver": _settings(
             _url(f"{user}@tcp({join_address(host, port)})/{user}", **go),
             target.single_note,
-            go_note,
+            go_note if ca else "",
             _GO_PROBES,
         ),
     }
@@ -252,7 +253,7 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
 def _for_node(target: Target, probes: str, verify: str, note: str = "") -> DriverSettings:
     """Settings for Node.js. Probes suffice, because a virtual IP's next host resets connections."""
     host, port, user, ca = map(json.dumps, (*target.single, target.user, target.ca))
-    tls = f", ssl: {{ca: fs.readFileSync({ca}), {verify}}}" * bool(target.ca)
+    tls = f", ssl: {{ca: fs.readFileSync({ca}), {verify}}}" if target.ca else ""
     text = f"{{host: {host}, port: {port}, user: {user}, database: {user}, {probes}{tls}}}"
     return _settings(text, target.single_note, note)
 

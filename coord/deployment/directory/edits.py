@@ -64,7 +64,7 @@ class Edits:
 
     def append(self, path: Path, text: str) -> None:
         old = read_verbatim(path)
-        self.replace(path, old + "\n" * (not old.endswith("\n")) + text)
+        self.replace(path, old.removesuffix("\n") + "\n" + text)
 
     def replace(self, path: Path, text: str) -> None:
         """Keeps the file's line endings and mode, and a link to it."""

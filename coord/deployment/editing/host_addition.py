@@ -177,7 +177,7 @@ class HostAddition:
         if old_api and split_address(old_api)[0] == host.ssh:
             return old  # It may be an alias.
         user = host.ssh.rpartition("@")[0] or old.removeprefix("ssh://").rpartition("@")[0]
-        user += "@" * bool(user)
+        user = f"{user}@" if user else ""
         if port := re.fullmatch(r"ssh://.*:(\d+)", old):
             return f"ssh://{user}{join_address(host.address, int(port[1]))}"
         return user + host.address

@@ -392,7 +392,7 @@ def _check_unit(step: Step, survey: Survey, *, installs: bool) -> Iterator[str]:
     if unit.kind == "node":
         yield from _check_node(step, survey)
     elif unit.kind == "agent" and step.running and unit.files:
-        fixed = [*AGENT_KEYS_FIXED, *[("member", "address")] * bool(unit.database)]
+        fixed = [*AGENT_KEYS_FIXED, *([("member", "address")] if unit.database else [])]
         if keys := _changed_agent_keys(unit, survey, fixed):
             yield (
                 f"{', '.join(keys)} cannot change while {unit.name} runs; switch over if it is the "

@@ -185,7 +185,7 @@ class _Splitter:
         found = _DELIMITER.match(text)
         assert found is not None
         self._delimiter = found[2] or found[3]
-        self._output.write(found[0] + b"\n" * bool(rest))
+        self._output.write(found[0] + (b"\n" if rest else b""))
         return len(line) - len(rest)
 
     def _change_mode(self, value: bytes) -> None:

@@ -214,7 +214,7 @@ class Connection:
             return ""
         status, note = (word.decode(errors="replace") for word in found[-1])
         verb = {"stopped": "was stopped", "0": "had already succeeded"}.get(status, "had failed")
-        return f"the {what} {verb}{'; ' * bool(note)}{note}"
+        return f"the {what} {verb}; {note}" if note else f"the {what} {verb}"
 
     @contextmanager
     def _operation(self) -> Iterator[None]:

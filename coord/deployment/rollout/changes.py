@@ -188,7 +188,8 @@ class HostChanges:
 
     def set_pending(self, step: Step, action: Action) -> None:
         if action != step.pending:
-            self._connection.call("record", f"pending/{step.unit.name}", action.name * bool(action))
+            value = action.name if action else ""
+            self._connection.call("record", f"pending/{step.unit.name}", value)
             step.pending = action
 
     def systemctl(self, verb: str, unit: Unit) -> None:
@@ -214,7 +215,9 @@ class HostChanges:
             return ""
         options = ("--lines=15", "--since=-10min", "--output=cat", "--quiet", "--no-pager")
         _, text = self._connection.try_call("run", "journalctl", f"--unit={unit.name}", *options)
-        return f"\n  The log of {unit.name} on {self.name} ends:\n{last_lines(text)}" * bool(text)
+        return (
+            f"\n  The log of {unit.name} on {self.name} ends:\n{last_lines(text)}" if text else ""
+        )
 
     def _replace_files(self, step: Step, files: list[File]) -> None:
         """Old files go last, so that a failure leaves them. But one goes first if a new file or its

@@ -96,7 +96,7 @@ def secure_service(site: Site, name: str, *, yes: bool) -> None:
             agents = database_agents(site, name).items()
             refuse([*filter(None, (_own_rules(site, *one) for one in agents))])
         if not yes:
-            refusal = ", and then refuse its clients that use no TLS" * bool(steps)
+            refusal = ", and then refuse its clients that use no TLS" if steps else ""
             site.console.confirm(f"Switch {name} over where needed{refusal}?")
         site.refuse_if_outdated(plan_hosts(site, (), {})[0])
     deploy_hosts(site, yes=yes)

@@ -111,7 +111,7 @@ class _Run:
             site.refuse_if_outdated(self._surveys)
             self._leftovers = self._find_leftovers(host)
             # No plan for the machine is valid before its leftovers are gone.
-            left_out = (*self._lost.names, *[name] * bool(self._leftovers))
+            left_out = (*self._lost.names, name) if self._leftovers else self._lost.names
             names = tuple(one.name for one in deployment.hosts if one.name not in left_out)
             surveys, changes = plan_hosts(site, names, self._wheels)
             refuse_to_undo(site, surveys, changes)

@@ -167,7 +167,8 @@ class HostRemoval:
         yield _why_node_needed(gate, name)
         if self._survey is None:
             heard = [f"its member of {g}" for g, m in self._members if gate.session((g, m))]
-            heard += ["its node"] * bool(node and not gate.node_problem(name))
+            if node and not gate.node_problem(name):
+                heard.append("its node")
             if heard:
                 why = "ssh does not reach it" if self._is_listed else f"{DEPLOY_FILE} lacks it"
                 yield f"{name} cannot be stopped, because {why}, but {heard[0]} runs; switch it off"
@@ -225,7 +226,7 @@ class HostRemoval:
             for service in databases_of(self._site, self._lost_members())
         ]
         cluster += [f"remove the member {m} from {g}" for g, m in self._known_members(gate)]
-        cluster += [f"remove the node {name}"] * bool(gate.node(name))
+        cluster += [f"remove the node {name}"] if gate.node(name) else []
         cluster += [f"revoke the access rule {identity}" for identity in self._rules]
         cluster += [f"take {name} out of the directory, and deploy that"] * self._deploys
         others = [
@@ -257,7 +258,7 @@ class HostRemoval:
             request = admin_pb2.RemoveNodeRequest(name=name, request_id=_request_id())
             with suppress(NotFound):
                 gate.client().call(request, admin_pb2.RemoveNodeResponse)
-        gate.wait(lambda: [f"{name} is still a node"] * bool(gate.node(name)))
+        gate.wait(lambda: [f"{name} is still a node"] if gate.node(name) else [])
         if self._host and self._survey:
             lines = self._clear(self._host, self._survey, gate, delete_data=delete_data)
         if self._edits_directory:

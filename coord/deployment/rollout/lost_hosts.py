@@ -155,7 +155,8 @@ def _with_other_node(site: Site, surveys: Mapping[Host, Survey], gate: HealthGat
             expected = {listed.incarnation.hex()}
         if listed or not roster.nodes:
             is_voter = listed is not None and listed.role is NodeRole.VOTER
-            found += [host] * bool(expected - {own} or (is_voter and not own))
+            if expected - {own} or (is_voter and not own):
+                found.append(host)
     return found
 
 

@@ -78,7 +78,8 @@ class Reboot:
                 while self._waiting:
                     self._reboot_next(gate)
         lines = [f"warning: {one}" for one in warnings]
-        lines += [f"Rebooted {', '.join(self._rebooted)}."] * bool(self._rebooted)
+        if self._rebooted:
+            lines.append(f"Rebooted {', '.join(self._rebooted)}.")
         if self._rebooting:
             lines.append(f"{self._rebooting.name} is rebooting. Afterwards, run: coordctl status")
         return result | {"rebooted": self._rebooted, "lines": lines}

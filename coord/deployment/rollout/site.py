@@ -141,7 +141,8 @@ def continued_by(site: Site, command: str, *, has_begun: bool = False) -> Iterat
         is_deploy = remedy in (DEPLOY, LEAVE_OUT, command)
         if has_begun:
             message = message.removeprefix("nothing was changed, because ").removeprefix("of ")
-            message += f"\n  First: {remedy}" * bool(remedy and not is_deploy)
+            if remedy and not is_deploy:
+                message += f"\n  First: {remedy}"
             raise CoordError(message, next=command) from None
         if is_deploy or (isinstance(error, HostError) and not remedy):
             error.facts["next"] = command
