@@ -24,7 +24,7 @@ from coord.cli.rpc.tunnel import find_tunnels
 from coord.config import Config
 from coord.config.diff import Difference
 from coord.deployment.model import Unit
-from coord.deployment.rollout.interfaces import Client, Cluster, Console
+from coord.deployment.rollout.interfaces import NodeClient, RunningCluster, Terminal
 from coord.deployment.rollout.site import Site
 from coord.errors import ConfigError, CoordError
 
@@ -62,12 +62,12 @@ def _interrupt_on_signals(site: Site) -> Iterator[None]:
         yield
 
 
-class CliCluster(Cluster):
+class CliCluster(RunningCluster):
     def __init__(self, settings: CliSettings) -> None:
         self._settings = settings
         self.timeout_ms = settings.timeout
 
-    def connect(self, timeout_ms: int) -> Client:
+    def connect(self, timeout_ms: int) -> NodeClient:
         return create_client(self._settings, timeout_ms=timeout_ms)
 
     def needs_ssh_prompt(self, deploy_file: Path, config: Config) -> bool:
@@ -81,7 +81,7 @@ class CliCluster(Cluster):
     def apply_settings(self) -> None:
         _invoke(apply, yes=True)
 
-    def violations(self, client: Client) -> list[str]:
+    def violations(self, client: NodeClient) -> list[str]:
         assert isinstance(client, ClusterClient)
         return poll_until_compared(client, 0).violations
 
@@ -92,7 +92,7 @@ class CliCluster(Cluster):
         _invoke(switchover, group=group, slot=slot, to=to, reason=reason or REASON)
 
 
-class CliConsole(Console):
+class CliConsole(Terminal):
     def __init__(self, settings: CliSettings) -> None:
         self._settings = settings
 

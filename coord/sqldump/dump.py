@@ -16,12 +16,12 @@ from coord.sqldump.programs import LOAD_SETTINGS, Programs
 from coord.sqldump.session import (
     DumpError,
     Name,
-    Session,
+    SqlSession,
     copying,
     identifier,
     literal,
 )
-from coord.sqldump.tables import Column, Table
+from coord.sqldump.tables import Column, SqlTable
 
 ATTEMPTS: Final = 6
 START_ATTEMPTS: Final = 12
@@ -53,7 +53,7 @@ def dump(login: dict[str, Any], database: str = "") -> Iterator[str]:
         with ExitStack() as sessions:
             try:
                 with copying(database or "the server"):
-                    snapshot = Snapshot(login, database, sessions)
+                    snapshot = DumpSnapshot(login, database, sessions)
             except DumpError as error:
                 if error.temporary and attempts_left:
                     continue
@@ -62,7 +62,7 @@ def dump(login: dict[str, Any], database: str = "") -> Iterator[str]:
             return
 
 
-class Snapshot:
+class DumpSnapshot:
     def __init__(self, login: dict[str, Any], database: str, sessions: ExitStack) -> None:
         self._login = login
         self._sessions = sessions
@@ -72,9 +72,9 @@ class Snapshot:
         self._early: list[str] = []
         """The rows that were read with the definitions."""
         self._after: list[str] = []
-        self._tables: dict[Name, Table] = {}
-        self._views: list[views.View] = []
-        self._readers: list[tuple[Session, list[Table]]] = []
+        self._tables: dict[Name, SqlTable] = {}
+        self._views: list[views.SqlView] = []
+        self._readers: list[tuple[SqlSession, list[SqlTable]]] = []
         """The sessions that keep tables unchanged, in the order of copying. The last has the
         snapshot. Each list is copied from its end."""
         with closing(self._block_definitions()), closing(self._connect()) as self._catalog:
@@ -90,15 +90,15 @@ class Snapshot:
             self._read_definitions(names)
             self._hold(self._copy_early(small))
 
-    def _connect(self) -> Session:
-        session = Session(self._login, CLONE_MARK if self._clone else "")
+    def _connect(self) -> SqlSession:
+        session = SqlSession(self._login, CLONE_MARK if self._clone else "")
         return self._sessions.enter_context(closing(session))
 
     def _use(self, database: str) -> str:
         """A backup names no database. The comment keeps the client from parsing the name."""
         return f"/*!USE {identifier(database)} */;\n" if self._clone else ""
 
-    def _block_definitions(self) -> Session:
+    def _block_definitions(self) -> SqlSession:
         session = self._connect()
         if session.mariadb:
             for attempts_left in reversed(range(START_ATTEMPTS)):
@@ -136,10 +136,10 @@ class Snapshot:
             elif not engine:
                 raise DumpError(f"cannot copy {name}: {problem}; repair it or drop it")
             elif database != "mysql" or not own.startswith(OWN_TABLES):
-                self._tables[name] = Table(name, kind, engine, int(size or 0))
+                self._tables[name] = SqlTable(name, kind, engine, int(size or 0))
         return database
 
-    def _lock_tables(self) -> list[Table]:
+    def _lock_tables(self) -> list[SqlTable]:
         """Takes the snapshot. Returns the small tables that it has not locked, smallest first."""
         found = [one for one in self._tables.values() if one.has_rows]
         found.sort(key=lambda one: (one.name in STATISTICS, one.size))
@@ -166,7 +166,7 @@ class Snapshot:
         self._hold(found[count:])
         return found[:count]
 
-    def _hold(self, found: list[Table]) -> None:
+    def _hold(self, found: list[SqlTable]) -> None:
         """Locks these tables, which are then copied in this order, and before the earlier ones."""
         session, held = self._readers[-1]
         # In reverse, so that a return to its savepoint releases each table once it is copied.
@@ -175,7 +175,7 @@ class Snapshot:
                 session.query(f"SAVEPOINT s{len(held)}", f"SELECT 1 FROM {table.name} LIMIT 0")
             held.append(table)
 
-    def _copy_early(self, small: list[Table]) -> list[Table]:
+    def _copy_early(self, small: list[SqlTable]) -> list[SqlTable]:
         """Adds the rows of these tables to `_early`. Returns those that are too large for that."""
         session, room, left = self._readers[-1][0], EARLY_MAX, []
         session.query("SAVEPOINT early")
@@ -198,7 +198,7 @@ class Snapshot:
                 left.append(table)
         return left
 
-    def _record_position(self, session: Session) -> None:
+    def _record_position(self, session: SqlSession) -> None:
         (_, file), (_, offset) = session.query("SHOW STATUS LIKE 'binlog_snapshot_%'")
         ((gtids,),) = session.stream(f"SELECT BINLOG_GTID_POS({literal(file)}, {offset})")
         if gtids is None:
@@ -247,7 +247,7 @@ class Snapshot:
                 if self._clone and one.engine == "MEMORY":
                     self._keep_until_first_start(one)
 
-    def _keep_until_first_start(self, table: Table) -> None:
+    def _keep_until_first_start(self, table: SqlTable) -> None:
         """The server that loads a clone stops afterwards, which would empty a MEMORY table."""
         room = f"SET max_heap_table_size = GREATEST(@@GLOBAL.max_heap_table_size, {4 * table.size})"
         back = f"ALTER TABLE {table.name} ENGINE MEMORY"

@@ -9,13 +9,13 @@ from coord.sqldump.session import (
     STRING,
     DumpError,
     Name,
-    Session,
+    SqlSession,
     copying,
     identifier,
     literal,
     unquoted,
 )
-from coord.sqldump.tables import Table
+from coord.sqldump.tables import SqlTable
 
 LOAD_SETTINGS: Final = (
     "SET NAMES utf8mb4, time_zone = '+00:00', "
@@ -35,7 +35,7 @@ REFUSAL: Final = 'a restore would refuse it; add the option "log-bin-trust-funct
 class Programs:
     """Those of the session's current database."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: SqlSession) -> None:
         self._session = session
         ((self._database, self._collation),) = session.query(
             "SELECT DATABASE(), @@collation_database"
@@ -56,7 +56,7 @@ class Programs:
         for (name,) in self._list("event", "event_name"):
             yield self._create("EVENT", name)
 
-    def triggers(self, tables: dict[Name, Table]) -> Iterator[str]:
+    def triggers(self, tables: dict[Name, SqlTable]) -> Iterator[str]:
         """A trigger that uses a dropped column gets that column while it is created."""
         for _, name, table in self._list(
             "trigger", "action_order, trigger_name, event_object_table"

@@ -79,7 +79,7 @@ def literal(text: str) -> str:
     return "'" + text.replace("\n", "\\n").replace("\r", "\\r") + "'"
 
 
-class Session:
+class SqlSession:
     """Methods raise pymysql.Error."""
 
     def __init__(self, login: dict[str, Any], mark: str) -> None:

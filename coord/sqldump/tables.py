@@ -10,7 +10,7 @@ from coord.sqldump.session import (
     STRING,
     DumpError,
     Name,
-    Session,
+    SqlSession,
     decode,
     encode,
     identifier,
@@ -78,7 +78,7 @@ def _hex(value: bytes) -> str:
 
 
 @dataclass(slots=True)
-class Table:
+class SqlTable:
     name: Name
     kind: str
     engine: str
@@ -103,7 +103,7 @@ class Table:
         return f"{self.name} FOR SYSTEM_TIME ALL" if self.versioned else str(self.name)
 
 
-def definition(session: Session, table: Table) -> str:
+def definition(session: SqlSession, table: SqlTable) -> str:
     check_kind(session, table)
     kind = "SEQUENCE" if table.kind == "SEQUENCE" else "TABLE"
     text = session.query(f"SHOW CREATE {kind} {table.name}")[0][1]
@@ -115,7 +115,7 @@ def definition(session: Session, table: Table) -> str:
     return f"{text};\n"
 
 
-def check_kind(session: Session, table: Table) -> None:
+def check_kind(session: SqlSession, table: SqlTable) -> None:
     if table.engine == "S3":
         raise DumpError(f"cannot copy {table.name}: S3 tables cannot be filled; change its engine")
     if not table.versioned:
@@ -134,7 +134,7 @@ def check_kind(session: Session, table: Table) -> None:
     )
 
 
-def _exact_column(session: Session, table: Table, column: Column, line: str) -> str:
+def _exact_column(session: SqlSession, table: SqlTable, column: Column, line: str) -> str:
     """SHOW CREATE rounds a FLOAT's default. In defaults and in the members of an ENUM or a SET, it
     prints ? for whatever utf8mb3 lacks, such as an emoji. A temporary table reveals those."""
 
@@ -171,7 +171,7 @@ def _exact_column(session: Session, table: Table, column: Column, line: str) -> 
     return line
 
 
-def rows(session: Session, table: Table, verb: str = "INSERT") -> Iterator[str]:
+def rows(session: SqlSession, table: SqlTable, verb: str = "INSERT") -> Iterator[str]:
     columns = [one for one in table.columns if one.generated in ("", *PERIOD)]
     if table.versioned and not any(one.generated for one in columns):
         columns += [Column(end.replace(" ", "_"), "timestamp", generated=end) for end in PERIOD]
@@ -208,7 +208,7 @@ def rows(session: Session, table: Table, verb: str = "INSERT") -> Iterator[str]:
     yield recompute(session, table, table.source)
 
 
-def zoned_columns(session: Session, table: Table) -> list[tuple[str, str]]:
+def zoned_columns(session: SqlSession, table: SqlTable) -> list[tuple[str, str]]:
     """The stored columns that may depend on a time zone, each with its expression."""
     zoned = ["unix", *(identifier(one.name) for one in table.columns if one.type == "timestamp")]
     equal = []
@@ -220,7 +220,7 @@ def zoned_columns(session: Session, table: Table) -> list[tuple[str, str]]:
     return equal
 
 
-def recompute(session: Session, table: Table, source: str) -> str:
+def recompute(session: SqlSession, table: SqlTable, source: str) -> str:
     """Rows are loaded in UTC, but a stored column such as DATE(a_timestamp) was computed in the
     time zone of its writer. Returns the statements that compute it in the server's zone."""
     if not (equal := zoned_columns(session, table)):

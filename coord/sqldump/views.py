@@ -12,7 +12,7 @@ from coord.sqldump.session import (
     QUOTED,
     STRING,
     Name,
-    Session,
+    SqlSession,
     copying,
     identifier,
     literal,
@@ -42,7 +42,7 @@ Use = Callable[[str], str]
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class SqlView:
     name: Name
     text: str
     charset: str
@@ -63,7 +63,7 @@ class View:
         )
 
 
-def read(session: Session, name: Name) -> View:
+def read(session: SqlSession, name: Name) -> SqlView:
     """SHOW CREATE misprints a view that it cannot resolve, such as its GROUP BY 1. The catalog has
     every view, but with ? for the characters that utf8mb3 lacks."""
     with copying(name):
@@ -75,17 +75,17 @@ def read(session: Session, name: Name) -> View:
             return _from_catalog(session, name, broken=True)
         warnings = {code for _, code, _ in session.query("SHOW WARNINGS")}
         if not warnings & {INVALID_VIEW, NO_DEFINER}:
-            return View(name, text, charset, collation, broken=False)
+            return SqlView(name, text, charset, collation, broken=False)
         view = _from_catalog(session, name, broken=INVALID_VIEW in warnings)
     if view.text.count("?") <= text.count("?"):
         return view
     # A view that runs with its caller's privileges works without its definer.
     if not view.broken and " SQL SECURITY INVOKER VIEW " in text:
-        return View(name, text, charset, collation, broken=False)
+        return SqlView(name, text, charset, collation, broken=False)
     return replace(view, text=text, broken=True, exact=False)
 
 
-def _from_catalog(session: Session, name: Name, *, broken: bool) -> View:
+def _from_catalog(session: SqlSession, name: Name, *, broken: bool) -> SqlView:
     ((query, definer, security, check, collation, *algorithm),) = session.query(
         "SELECT view_definition, definer, security_type, check_option, collation_connection "
         "/*M! , algorithm */ FROM information_schema.views "
@@ -97,7 +97,7 @@ def _from_catalog(session: Session, name: Name, *, broken: bool) -> View:
         f"SQL SECURITY {security} VIEW {identifier(name.own)} AS {query}"
     )
     text += "" if check == "NONE" else f" WITH {check} CHECK OPTION"
-    view = View(name, text, "utf8mb4", collation or "binary", broken or not query, bool(query))
+    view = SqlView(name, text, "utf8mb4", collation or "binary", broken or not query, bool(query))
     if any(one.database != name.database for one in view.references(TABLE)):
         return view
     own = re.escape(identifier(name.database))  # A backup may be restored under another name.
@@ -105,12 +105,12 @@ def _from_catalog(session: Session, name: Name, *, broken: bool) -> View:
     return replace(view, text=re.sub(qualifier, r"\1\2", text))
 
 
-def _in_order(views: list[View]) -> list[View]:
+def _in_order(views: list[SqlView]) -> list[SqlView]:
     """Each view comes after those that it uses, and is broken if one of those is."""
     left = {view.name: view for view in views}
     broken = {view.name for view in views if view.broken}
 
-    def visit(name: Name) -> Iterator[View]:
+    def visit(name: Name) -> Iterator[SqlView]:
         if view := left.pop(name, None):
             for used in sorted(view.references(TABLE)):
                 yield from visit(used)
@@ -120,7 +120,7 @@ def _in_order(views: list[View]) -> list[View]:
     return [one for view in views for one in visit(view.name)]
 
 
-def working(views: list[View], use: Use, definer_functions: list[Name]) -> Iterator[str]:
+def working(views: list[SqlView], use: Use, definer_functions: list[Name]) -> Iterator[str]:
     """No view can be built on a view or function whose definer is missing or lacks privileges, so
     definers take effect afterwards."""
     ordered = [view for view in _in_order(views) if not view.broken]
@@ -136,7 +136,7 @@ def working(views: list[View], use: Use, definer_functions: list[Name]) -> Itera
     yield from (f"{one} DEFINER;\n" for one in alter)
 
 
-def _function(view: View, name: Name) -> str:
+def _function(view: SqlView, name: Name) -> str:
     """A placeholder with as many parameters as the view passes."""
     call = view.text.partition(f"{identifier(name.own)}(")[2]
     count, depth = int(not call.startswith(")")), 1
@@ -148,7 +148,7 @@ def _function(view: View, name: Name) -> str:
     return f"({parameters}) RETURNS TEXT DETERMINISTIC RETURN NULL"
 
 
-def broken(views: list[View], use: Use, databases: Collection[str]) -> Iterator[str]:
+def broken(views: list[SqlView], use: Use, databases: Collection[str]) -> Iterator[str]:
     """The server creates only valid views. So these statements run while the databases are empty,
     and create placeholders for what a view uses. If they do not suffice, the view's substitute
     remains: it fails too, keeps the definition as text, and can be dropped by replication."""

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from coord.deployment.remote.database import Database
+from coord.deployment.remote.database import RemoteDatabase
 from coord.deployment.remote.ssh import HostError
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["postgres", "mariadb", "mysql"])]
@@ -47,7 +47,9 @@ def test_a_table_can_be_changed_while_the_link_is_stopped(make_cluster, database
     files = [SimpleNamespace(content=(a.home / "agent.toml").read_bytes())]
     where = {"user": "", "data": str(a.data), "address": a.address}
     agent = SimpleNamespace(instance="orders", database=database, files=files, **where)
-    service = Database(SimpleNamespace(stream=stream), agent, "postgres" if postgres else "shop")
+    service = RemoteDatabase(
+        SimpleNamespace(stream=stream), agent, "postgres" if postgres else "shop"
+    )
     service.save(tmp_path / "dump")
     assert (tmp_path / "dump").read_bytes().count(b"x" * 1000) == 2**13
     changes["128 << 20"] = "1 << 60"  # No disk has that much room.

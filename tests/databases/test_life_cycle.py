@@ -18,8 +18,8 @@ import pytest
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.directory.edits import all_or_nothing
-from coord.deployment.remote.database import Database
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.database import RemoteDatabase
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.rollout import databases
 from coord.deployment.rollout.stages import delays
 from tests.support import pki
@@ -343,14 +343,14 @@ def test_a_change_of_a_password_continues_after_each_interruption(site, monkeypa
     old, seen, broken = site.secret(name), set(), set()
 
     def break_after(method, is_change):
-        def call(connection, *arguments, real=getattr(Connection, method), **options):
+        def call(connection, *arguments, real=getattr(SshConnection, method), **options):
             result, step = real(connection, *arguments, **options), (method, site.secret(name))
             if is_change(arguments) and step not in broken:
                 broken.add(step)
                 raise HostError("broken")
             return result
 
-        monkeypatch.setattr(Connection, method, call)
+        monkeypatch.setattr(SshConnection, method, call)
 
     break_after("call", lambda arguments: arguments[0] == "place")
     break_after("stream", lambda arguments: arguments[0] == "sql")
@@ -380,7 +380,7 @@ def test_a_deployment_ends_the_old_password_only_once_every_program_has_the_new(
     separate(site.directory, site.first_port)
     site.separate_servers()
     site.run("deploy")
-    old, primary, real = site.secret(), site.run("role web").strip(), Connection.call
+    old, primary, real = site.secret(), site.run("role web").strip(), SshConnection.call
     (standby,) = {"n1", "n2"} - {primary}
 
     def call(connection, *arguments, **options):
@@ -389,7 +389,7 @@ def test_a_deployment_ends_the_old_password_only_once_every_program_has_the_new(
         return real(connection, *arguments, **options)
 
     with monkeypatch.context() as broken:
-        broken.setattr(Connection, "call", call)
+        broken.setattr(SshConnection, "call", call)
         for line in ("service password orders application", "deploy"):
             assert "broken" in site.run(line, 1)
         site.run(f"deploy --host {standby}")
@@ -769,7 +769,7 @@ def test_a_nightly_backup_is_restored_while_its_users_are_stopped(site, monkeypa
         lines = (Path("/proc", one.read_text().strip(), "cmdline") for one in files)
         return [one.exists() and bool(one.read_bytes()) for one in lines]
 
-    def restore(database, path, real=Database.restore):
+    def restore(database, path, real=RemoteDatabase.restore):
         seen.append(running())
         if fault == "failure":
             raise HostError("broken")
@@ -793,7 +793,7 @@ def test_a_nightly_backup_is_restored_while_its_users_are_stopped(site, monkeypa
     place = wait_for(lambda: re.search(r"n1:/\S+/backups/\w+Z", site.run("status")))[0]
     site.sql("CREATE TABLE later (n int PRIMARY KEY)")
 
-    monkeypatch.setattr(Database, "restore", restore)
+    monkeypatch.setattr(RemoteDatabase, "restore", restore)
     for fault, source, code in (  # noqa: B007
         ("", "20010101T000000Z", 3),
         ("failure", "latest", 1),

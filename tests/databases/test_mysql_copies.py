@@ -313,7 +313,7 @@ def test_small_tables_beyond_a_few_need_no_lock_and_are_of_the_same_moment(
     a.sql("CREATE DATABASE many CHARSET utf8mb4")
     a.sql(*(f"CREATE TABLE many.{name} (v text)" for name in values))
     a.sql(*(f"INSERT INTO many.{name} VALUES ('{v}')" for name in values for v in values[name]))
-    list_database = sqldump.Snapshot._list_database
+    list_database = sqldump.DumpSnapshot._list_database
 
     def list_in_order(snapshot, database):
         """Their sizes are equal, and servers list them in any order."""
@@ -330,7 +330,7 @@ def test_small_tables_beyond_a_few_need_no_lock_and_are_of_the_same_moment(
                 found.append(name)
         return found
 
-    monkeypatch.setattr(sqldump.Snapshot, "_list_database", list_in_order)
+    monkeypatch.setattr(sqldump.DumpSnapshot, "_list_database", list_in_order)
     with a.connect() as own:
         login = {"host": own.host, "port": own.port, "user": own.user, "password": own.password}
     copied, statements = {}, sqldump.dump(login, "many")

@@ -13,7 +13,7 @@ import pytest
 from psycopg.errors import ForeignKeyViolation
 
 from coord.deployment.model import Unit
-from coord.deployment.remote.database import Database
+from coord.deployment.remote.database import RemoteDatabase
 from coord.deployment.remote.ssh import HostError
 from tools.harness.databases import wait_for
 
@@ -61,7 +61,7 @@ class Server:
         text = f'[postgres]\nprograms = "{cluster.bin}"\npassword_file = "{cluster.dir}/password"'
         files = (SimpleNamespace(content=text.encode()),)
         where = {"user": cluster.account, "address": host.address, "data": str(host.data)}
-        return Database(
+        return RemoteDatabase(
             self,
             Unit(kind="agent", instance="orders", files=files, database="postgres", **where),
             name,

@@ -16,7 +16,7 @@ from coord.cli.parsing.times import parse_past_time
 from coord.errors import CoordError
 
 if TYPE_CHECKING:
-    from coord.deployment.remote.service_log import Entry
+    from coord.deployment.remote.service_log import ServiceLogEntry
 
 LINES = 200
 LINES_MAX = 50_000
@@ -50,7 +50,7 @@ def logs(
     """
     from coord.cli.site import open_site
     from coord.deployment.remote import service_log
-    from coord.deployment.remote.logins import Logins
+    from coord.deployment.remote.logins import SshLogins
     from coord.deployment.remote.ssh import HostError
     from coord.deployment.rollout.site import select_hosts
 
@@ -69,7 +69,7 @@ def logs(
     ]
     found, silent = [], {}
     warnings: list[str] = []
-    with closing(Logins(site.console.password_prompt())) as logins:
+    with closing(SshLogins(site.console.password_prompt())) as logins:
         for log in sources:  # One login at a time, because it may prompt.
             try:
                 found.append(log.read(connection := logins.connect(log.host)))
@@ -107,13 +107,13 @@ class _Printer:
         self._as_json = as_json
         self._boot_ids: dict[str, str] = {}
 
-    def print(self, entries: Iterable["Entry"]) -> None:
+    def print(self, entries: Iterable["ServiceLogEntry"]) -> None:
         for entry in entries:
             if is_stdout_broken():
                 return
             echo_verbatim(json.dumps(_to_json(entry)) if self._as_json else self._format(entry))
 
-    def _format(self, entry: "Entry") -> str:
+    def _format(self, entry: "ServiceLogEntry") -> str:
         time = _time(entry).astimezone().strftime("%Y-%m-%d %H:%M:%S.%f")[:-3]
         start = f"{time} {entry.host:{self._width}}"
         has_booted = self._boot_ids.get(entry.host, entry.boot_id) != entry.boot_id
@@ -124,11 +124,11 @@ class _Printer:
         return "\n".join([*[f"{start} has rebooted"] * has_booted, *texts])
 
 
-def _time(entry: "Entry") -> datetime:
+def _time(entry: "ServiceLogEntry") -> datetime:
     return datetime.fromtimestamp(0, UTC) + timedelta(microseconds=entry.time_us)
 
 
-def _to_json(entry: "Entry") -> dict[str, Any]:
+def _to_json(entry: "ServiceLogEntry") -> dict[str, Any]:
     fields = {key: value for key, value in entry._asdict().items() if key != "time_us"}
     return {"time": _time(entry).isoformat(timespec="microseconds"), **fields}
 

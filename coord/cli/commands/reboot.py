@@ -22,11 +22,11 @@ def reboot(settings: CliSettings, names: tuple[str, ...], dry_run: bool, yes: bo
       coordctl reboot n2 n3
     """
     from coord.cli.site import open_site
-    from coord.deployment.remote.logins import Logins
+    from coord.deployment.remote.logins import SshLogins
     from coord.deployment.rollout.reboot import Reboot
 
     site = open_site(settings)
-    with site.console.progress_only(), closing(Logins(site.console.password_prompt())) as logins:
+    with site.console.progress_only(), closing(SshLogins(site.console.password_prompt())) as logins:
         result = Reboot(site, logins, names, yes=yes).run(dry_run=dry_run)
     lines = result.pop("lines")
     settings.show_result(result, lines)

@@ -57,7 +57,7 @@ def restore_cluster(
     from coord.cli.site import open_site
     from coord.deployment.layout import HOST_NAME
     from coord.deployment.restore.session import Restore
-    from coord.deployment.restore.sources import Source
+    from coord.deployment.restore.sources import StateSource
     from coord.deployment.rollout.changes import read_wheels
 
     addresses = dict(one.partition("=")[::2] for one in lost)
@@ -66,9 +66,9 @@ def restore_cluster(
     if file and not (file.exists() or ":" in str(file)):
         raise click.BadParameter(f"File '{file}' does not exist.", param_hint="'--backup'")
     site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
-    given: Source | str | None = None
+    given: StateSource | str | None = None
     if file:
-        given = Source.of(str(file), read_content(file)) if file.exists() else str(file)
+        given = StateSource.of(str(file), read_content(file)) if file.exists() else str(file)
 
     def confirm() -> None:
         if addresses:

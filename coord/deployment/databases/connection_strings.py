@@ -1,6 +1,6 @@
 """How an application reaches a database of the directory, whichever one host is lost."""
 
-from coord.deployment.databases.driver_settings import DriverSettings, Target, driver_settings
+from coord.deployment.databases.driver_settings import DriverSettings, DriverTarget, driver_settings
 from coord.deployment.layout import APP_PASSWORD, CERTS, READ_ROUTER_FILE, ServicePaths
 from coord.deployment.model import Deployment
 from coord.net.addresses import split_address
@@ -26,7 +26,7 @@ def connection_settings(
     return driver_settings(next(iter(deployment.units(name, "agent").values())).database, target)
 
 
-def find_target(deployment: Deployment, name: str, *, read: bool = False) -> Target | None:
+def find_target(deployment: Deployment, name: str, *, read: bool = False) -> DriverTarget | None:
     """None if the service is no database, or has no such port."""
     paths, agents = ServicePaths(name), deployment.units(name, "agent")
     routers = deployment.units(paths.router_instance(READ_ROUTER_FILE) if read else name, "router")
@@ -38,7 +38,7 @@ def find_target(deployment: Deployment, name: str, *, read: bool = False) -> Tar
     addresses = addresses or [*servers.values()]
     virtual = (agent.virtual_ip, addresses[0][1]) if agent.virtual_ip else None
     has_tls = any(file.path == paths.server["cert"] for file in agent.files)
-    return Target(
+    return DriverTarget(
         user=paths.application,
         addresses=[virtual] if virtual and not routers else addresses,
         virtual=virtual,

@@ -52,7 +52,7 @@ _GO_PROBES: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class DriverTarget:
     user: str
     """Also the database's name."""
     addresses: list[tuple[str, int]]
@@ -94,14 +94,14 @@ class DriverSettings:
     notes: tuple[str, ...]
 
 
-def driver_settings(database: str, target: Target) -> dict[str, DriverSettings]:
+def driver_settings(database: str, target: DriverTarget) -> dict[str, DriverSettings]:
     """Leaves out the drivers that could not find the primary."""
     if database == "postgres":
         return _for_postgres(target)
     return {} if target.has_standbys else _for_mysql(database, target)
 
 
-def postgres_url(target: Target) -> str:
+def postgres_url(target: DriverTarget) -> str:
     """The URL that libpq, Django's URL parsers and SQLAlchemy all accept.
 
     dj-database-url and SQLAlchemy take only one port before the path, so several addresses are in
@@ -118,7 +118,7 @@ def postgres_url(target: Target) -> str:
     return drivers["sqlalchemy"].text.replace("+psycopg", "", 1).replace("@", f"@{location}", 1)
 
 
-def plain_postgres_url(target: Target, *, has_own_tls: bool) -> str:
+def plain_postgres_url(target: DriverTarget, *, has_own_tls: bool) -> str:
     """A URL with one address that libpq, lib/pq, pgx, asyncpg and node-postgres all accept.
 
     asyncpg sends even connect_timeout to the server. lib/pq requires TLS by default, and has no
@@ -128,11 +128,11 @@ def plain_postgres_url(target: Target, *, has_own_tls: bool) -> str:
     return _url(f"postgresql://{target.user}@{join_address(*target.single)}/{target.user}", **tls)
 
 
-def _postgres_tls(target: Target) -> dict[str, str]:
+def _postgres_tls(target: DriverTarget) -> dict[str, str]:
     return {"sslmode": "verify-full", "sslrootcert": target.ca} if target.ca else {}
 
 
-def _for_postgres(target: Target) -> dict[str, DriverSettings]:
+def _for_postgres(target: DriverTarget) -> dict[str, DriverSettings]:
     user, pooled, tls = target.user, target.pooled, _postgres_tls(target)
     primary = {} if target.routed else {"target_session_attrs": "read-write"}
     libpq = {**_LIBPQ_TIMEOUTS, **primary, **tls}
@@ -198,7 +198,7 @@ def _for_postgres(target: Target) -> dict[str, DriverSettings]:
     return found
 
 
-def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
+def _for_mysql(database: str, target: DriverTarget) -> dict[str, DriverSettings]:
     user, ca, (host, port) = target.user, target.ca, target.single
     note = target.single_note or _KERNEL
     login = {"host": host, "port": port, "user": user, "database": user}
@@ -250,7 +250,7 @@ def _for_mysql(database: str, target: Target) -> dict[str, DriverSettings]:
     }
 
 
-def _for_node(target: Target, probes: str, verify: str, note: str = "") -> DriverSettings:
+def _for_node(target: DriverTarget, probes: str, verify: str, note: str = "") -> DriverSettings:
     """Settings for Node.js. Probes suffice, because a virtual IP's next host resets connections."""
     host, port, user, ca = map(json.dumps, (*target.single, target.user, target.ca))
     tls = f", ssl: {{ca: fs.readFileSync({ca}), {verify}}}" if target.ca else ""

@@ -27,7 +27,7 @@ _HEADING: Final = "# No access rule gets these names again. Keep this file in gi
 _NAME: Final = re.compile(rf"([a-z][a-z0-9_-]*)@({HOST_NAME.pattern})(?:@([1-9][0-9]*))?")
 
 
-class Identity(NamedTuple):
+class ServiceIdentity(NamedTuple):
     service: str
     host: str
     number: int = 0
@@ -42,30 +42,30 @@ class Identity(NamedTuple):
         return [directory / CERTS / f"{self}.{end}" for end in ("crt", "key")]
 
 
-def parse_identities(names: Iterable[str]) -> list[Identity]:
+def parse_identities(names: Iterable[str]) -> list[ServiceIdentity]:
     """Leaves out names of another form."""
     matches = filter(None, map(_NAME.fullmatch, names))
-    return sorted(Identity(match[1], match[2], int(match[3] or 0)) for match in matches)
+    return sorted(ServiceIdentity(match[1], match[2], int(match[3] or 0)) for match in matches)
 
 
-def admitted(config: Config) -> list[Identity]:
+def admitted(config: Config) -> list[ServiceIdentity]:
     """Those that have a member's rule for their service."""
     rules = {rule.name: rule for rule in config.security.access if rule.role == Role.MEMBER}
     return [one for one in parse_identities(rules) if covers(rules[str(one)].groups, one.service)]
 
 
-def identity_of(config: Config, service: str, host: str) -> Identity:
+def identity_of(config: Config, service: str, host: str) -> ServiceIdentity:
     """The one whose certificate the host gets. It may have no rule."""
     own = (one for one in admitted(config) if (one.service, one.host) == (service, host))
-    return max(own, default=Identity(service, host))
+    return max(own, default=ServiceIdentity(service, host))
 
 
-def revoked(directory: Path) -> list[Identity]:
+def revoked(directory: Path) -> list[ServiceIdentity]:
     path = directory / REVOKED_FILE
     return parse_identities(read_text(path).splitlines() if path.exists() else ())
 
 
-def record_revoked(edits: Edits, directory: Path, identities: Iterable[Identity]) -> None:
+def record_revoked(edits: Edits, directory: Path, identities: Iterable[ServiceIdentity]) -> None:
     path = directory / REVOKED_FILE
     for identity in sorted(set(identities).difference(revoked(directory))):
         if not path.exists():
@@ -73,7 +73,7 @@ def record_revoked(edits: Edits, directory: Path, identities: Iterable[Identity]
         edits.append(path, f"{identity}\n")
 
 
-def in_use(directory: Path) -> list[Identity]:
+def in_use(directory: Path) -> list[ServiceIdentity]:
     """Those of the services and hosts in deploy.toml."""
     config = load_config(directory / CLUSTER_FILE)
     services = inventory.read(inventory.find(directory), config).services
@@ -81,7 +81,7 @@ def in_use(directory: Path) -> list[Identity]:
     return sorted(wanted.intersection(admitted(config)))
 
 
-def reused(directory: Path) -> list[Identity]:
+def reused(directory: Path) -> list[ServiceIdentity]:
     """Those in use that an earlier machine may have a certificate for."""
     earlier = revoked(directory)
     return [
@@ -91,7 +91,9 @@ def reused(directory: Path) -> list[Identity]:
     ]
 
 
-def replace_identities(edits: Edits, directory: Path, identities: Iterable[Identity]) -> list[str]:
+def replace_identities(
+    edits: Edits, directory: Path, identities: Iterable[ServiceIdentity]
+) -> list[str]:
     """Revokes each, and gives its rule to a new name with a new certificate. Returns a note for
     each that stays because the directory cannot issue one."""
     notes = []
@@ -114,7 +116,7 @@ def replace_identities(edits: Edits, directory: Path, identities: Iterable[Ident
     return notes
 
 
-def _next_number(directory: Path, old: Identity) -> int:
+def _next_number(directory: Path, old: ServiceIdentity) -> int:
     """The time, so that two copies of the directory do not choose the same one."""
     now = datetime.fromtimestamp(SystemClock().wall_ms() / 1000, UTC)
     earlier = (one.number for one in (old, *revoked(directory)) if one[:2] == old[:2])

@@ -10,7 +10,7 @@ from coord.config.load import parse, read_text, read_toml
 from coord.deployment.directory import identities
 from coord.deployment.directory.agent_file import AgentFile
 from coord.deployment.directory.edits import Edits
-from coord.deployment.directory.identities import Identity
+from coord.deployment.directory.identities import ServiceIdentity
 from coord.deployment.editing.service_removal import last_removal, new_removal, without_tables
 from coord.deployment.layout import (
     AGENT_FILE,
@@ -59,7 +59,7 @@ def data_folders(directory: Path, kept: Path, name: str) -> list[str]:
     return [str(one) for one in dict.fromkeys(folders) if not set(one.parents) & set(folders)]
 
 
-def deployed_identities(directory: Path, name: str) -> list[Identity]:
+def deployed_identities(directory: Path, name: str) -> list[ServiceIdentity]:
     """The host's rules, apart from those of groups that were never deployed from the directory."""
     rules = identities.admitted(load_config(directory / CLUSTER_FILE))
     own = (one for one in rules if one.host == name)
@@ -94,7 +94,7 @@ def remove_host_files(edits: Edits, deployment: Deployment, name: str) -> Path:
     return kept
 
 
-def revoke(edits: Edits, directory: Path, revoked: Collection[Identity]) -> None:
+def revoke(edits: Edits, directory: Path, revoked: Collection[ServiceIdentity]) -> None:
     """Deletes their access rules for good."""
     path, names = directory / CLUSTER_FILE, set(map(str, revoked))
     edits.replace(path, without_tables(path, "access", lambda rule: rule["name"] in names))

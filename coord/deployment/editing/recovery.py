@@ -18,7 +18,7 @@ from coord.deployment.layout import CERTS, CLUSTER_FILE, DEPLOY_FILE, IGNORED_SE
 from coord.deployment.loading.directory import load
 from coord.deployment.model import Deployment, Host
 from coord.deployment.package import deploy_files
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.remote.survey import Survey, ask
 
 
@@ -46,7 +46,7 @@ def recorded_name(survey: Survey) -> str:
 
 
 def recover_directory(
-    directory: Path, first: Host, connect: Callable[[Host], Connection]
+    directory: Path, first: Host, connect: Callable[[Host], SshConnection]
 ) -> list[str]:
     """No host has the keys of the CA and of coordctl, so it starts a rotation. Returns what is left
     to the operator. Raises CoordError, and has then created nothing."""
@@ -62,7 +62,7 @@ def recover_directory(
     return notes
 
 
-def _fill(draft: Path, first: Host, connect: Callable[[Host], Connection]) -> list[str]:
+def _fill(draft: Path, first: Host, connect: Callable[[Host], SshConnection]) -> list[str]:
     notes: list[str] = []
     done = _copy_files(connect(first), draft, notes)
     if not (draft / CLUSTER_FILE).exists():
@@ -98,7 +98,7 @@ def _fill(draft: Path, first: Host, connect: Callable[[Host], Connection]) -> li
     return notes
 
 
-def _copy_files(connection: Connection, draft: Path, notes: list[str]) -> str:
+def _copy_files(connection: SshConnection, draft: Path, notes: list[str]) -> str:
     """Returns the host's name."""
     survey = ask(connection, ())
     if not survey.get("host", "origin"):

@@ -50,7 +50,7 @@ SDK_KEYS = (
 _DISCONNECTS = "this ends its callers' connections"
 
 
-class Action(IntEnum):
+class UnitAction(IntEnum):
     """What a running unit needs. The host records it before a file changes, and until it is done,
     so that a later run continues. The names are part of that record."""
 
@@ -62,13 +62,13 @@ class Action(IntEnum):
 
 
 @dataclass(slots=True)
-class Step:
+class UnitStep:
     unit: Unit
     running: bool
-    pending: Action
+    pending: UnitAction
     """What the host has on record."""
     members: list[MemberName]
-    action: Action = Action.NONE
+    action: UnitAction = UnitAction.NONE
     write: list[File] = field(default_factory=list)
     remove: list[str] = field(default_factory=list)
     unfinished: set[str] = field(default_factory=set)
@@ -92,9 +92,9 @@ class Step:
     def verb(self) -> str:
         if not self.running:
             return "start"
-        if self.action is Action.NONE:
+        if self.action is UnitAction.NONE:
             return "enable" if self.enable else "update"
-        return "restart" if self.action is Action.RESTART else "reload"
+        return "restart" if self.action is UnitAction.RESTART else "reload"
 
 
 @dataclass(slots=True)
@@ -106,7 +106,7 @@ class HostPlan:
     users: list[str] = field(default_factory=list)
     install: str = ""
     """If coord has to be installed: the package's digest, followed by the kinds of databases."""
-    steps: list[Step] = field(default_factory=list)
+    steps: list[UnitStep] = field(default_factory=list)
     """For every unit, also if it needs nothing."""
     notes: list[str] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -138,9 +138,9 @@ class HostPlan:
             yield from (f"write {one}" for one in summarize([f.path for f in step.write], folder))
             yield from (f"remove {one}" for one in summarize(step.remove, folder))
             remark = ""
-            if step.running and step.unit.kind == "agent" and step.action > Action.RELOAD:
+            if step.running and step.unit.kind == "agent" and step.action > UnitAction.RELOAD:
                 remark = " (a primary switches over first)"
-                if step.action is Action.RECONFIGURE:
+                if step.action is UnitAction.RECONFIGURE:
                     remark = f", and restart it if a changed setting needs that{remark}"
             elif step.unit.kind == "router" and step.verb == "restart":
                 remark = f" (after the service's agents, one host at a time; {_DISCONNECTS})"
@@ -179,7 +179,7 @@ def plan_host(
         if upgrade and step.running:
             step.action = max(step.action, upgrade_action(unit))
         outdated = upgrade or survey.get("outdated", unit.name)
-        if outdated and step.running and step.action < Action.RESTART:
+        if outdated and step.running and step.action < UnitAction.RESTART:
             plan.notes.append(
                 f"{'some processes of ' * (unit.kind == 'agent')}{unit.name} will run the old "
                 f"version until you restart it"
@@ -204,12 +204,13 @@ def plan_host(
     return plan
 
 
-def upgrade_action(unit: Unit) -> Action:
+def upgrade_action(unit: Unit) -> UnitAction:
     """What a new version requires of the unit. A program that imports coord restarts, so that it
     mixes no modules of two versions."""
     if unit.imports_coord:
-        return Action.RESTART
-    return {"node": Action.RESTART, "agent": Action.RELOAD, "router": Action.NONE}[unit.kind]
+        return UnitAction.RESTART
+    by_kind = {"node": UnitAction.RESTART, "agent": UnitAction.RELOAD, "router": UnitAction.NONE}
+    return by_kind[unit.kind]
 
 
 def _other_units(plan: HostPlan, survey: Survey) -> Iterator[Unit]:
@@ -230,10 +231,10 @@ def _other_units(plan: HostPlan, survey: Survey) -> Iterator[Unit]:
             yield unit
 
 
-def _plan_unit(host: Host, unit: Unit, survey: Survey) -> Step:
+def _plan_unit(host: Host, unit: Unit, survey: Survey) -> UnitStep:
     members = [(unit.group, unit.member)] if unit.member else []
-    pending = Action.__members__.get(survey.get("pending", unit.name), Action.NONE)
-    step = Step(
+    pending = UnitAction.__members__.get(survey.get("pending", unit.name), UnitAction.NONE)
+    step = UnitStep(
         unit, survey.is_running(unit.name), pending, survey.members.get(unit.name) or members
     )
     step.action = pending
@@ -253,16 +254,16 @@ def _plan_unit(host: Host, unit: Unit, survey: Survey) -> Step:
         survey.get("text", main_file(unit)),
     )
     if any(p.startswith("/etc/systemd/") or (is_program and p not in old) for p in step.remove):
-        needs.append(Action.RESTART)
+        needs.append(UnitAction.RESTART)
     # After an upgrade of Debian, an environment has the packages of the former Python.
     if unit.environment:
         built_with = survey.get("text", unit.environment.marker)
         if not built_with or built_with != survey.get("host", "python"):
             step.install_requirements = True
-            needs.append(Action.RESTART)
+            needs.append(UnitAction.RESTART)
     step.action = max([pending, *needs])
     if unit.kind == "agent" and step.running:
-        kept = [] if step.action is Action.RESTART else _own_routers(unit.main_text)
+        kept = [] if step.action is UnitAction.RESTART else _own_routers(unit.main_text)
         step.restarts_routers = any(router not in kept for router in _own_routers(old))
     return step
 
@@ -280,7 +281,7 @@ def _own_routers(agent_file: str) -> list[tuple[object, ...]]:
     ]
 
 
-def _plan_authorities(step: Step, survey: Survey) -> None:
+def _plan_authorities(step: UnitStep, survey: Survey) -> None:
     """Takes a change of CAs out of the ordinary files, so that all hosts trust each other at all
     times, even if the directory is several steps of a rotation ahead of them."""
     for file in [file for file in step.write if file.path.endswith(CA_FILE)]:
@@ -296,26 +297,27 @@ def _plan_authorities(step: Step, survey: Survey) -> None:
             step.trust_last = file
 
 
-def _action_for(unit: Unit, file: File, survey: Survey) -> Action:
+def _action_for(unit: Unit, file: File, survey: Survey) -> UnitAction:
     old, path = survey.get("text", file.path), Path(file.path)
     if path.match(ROUTER_SETTINGS) and _learns_change(old, file.content.decode()):
-        return Action.NONE
+        return UnitAction.NONE
     if file.needs == "restart":
-        return Action.RESTART
+        return UnitAction.RESTART
     if unit.kind == "router":
-        return Action.NONE  # It has no reload, and notices new certificates by itself.
+        return UnitAction.NONE  # It has no reload, and notices new certificates by itself.
     if path.match(MEMBER_CERT) and _subject(old.encode()) not in ("", _subject(file.content)):
-        return Action.RESTART  # A session belongs to the identity that has opened it.
+        return UnitAction.RESTART  # A session belongs to the identity that has opened it.
     if file.path != main_file(unit):
-        return Action.RELOAD
+        return UnitAction.RELOAD
     if unit.kind == "agent":
         # The primary keeps its old command until another member has served with the new one.
         sdk = unit.sdk or _get(_parse_agent_file(old), "process", "run") == "sdk"
         if _changed_agent_keys(unit, survey, [("process", "command"), *SDK_KEYS * sdk]):
-            return Action.RESTART
-        return Action.RELOAD if unit.sdk else Action.RECONFIGURE
+            return UnitAction.RESTART
+        return UnitAction.RELOAD if unit.sdk else UnitAction.RECONFIGURE
     changed = _changed_node_keys(unit, survey)
-    return Action.RELOAD if changed is not None and changed <= RELOADED_KEYS else Action.RESTART
+    reloads = changed is not None and changed <= RELOADED_KEYS
+    return UnitAction.RELOAD if reloads else UnitAction.RESTART
 
 
 def _learns_change(old: str, new: str) -> bool:
@@ -372,7 +374,7 @@ def check_cluster(survey: Survey, cluster_id: str) -> Iterator[str]:
         )
 
 
-def _check_unit(step: Step, survey: Survey, *, installs: bool) -> Iterator[str]:
+def _check_unit(step: UnitStep, survey: Survey, *, installs: bool) -> Iterator[str]:
     unit = step.unit
     if survey.get("enabled", unit.name).startswith("masked"):
         yield f"{unit.name} is masked; unmask it, or leave this host out of `deploy` with --host"
@@ -406,7 +408,7 @@ def is_turned_off(host: Host, unit: Unit, survey: Survey) -> bool:
     return is_masked or _was_disabled(_plan_unit(host, unit, survey), survey)
 
 
-def _was_disabled(step: Step, survey: Survey) -> bool:
+def _was_disabled(step: UnitStep, survey: Survey) -> bool:
     """Starting a node that an operator has retired could give an old cluster a majority again."""
     installed = step.unit.kind != "router" and bool(survey.get("text", main_file(step.unit)))
     disabled = survey.get("enabled", step.unit.name) == "disabled"
@@ -420,7 +422,7 @@ def missing_programs(unit: Unit, survey: Survey) -> Iterator[str]:
             yield f"{unit.name} needs the program {program}; install it there"
 
 
-def _check_node(step: Step, survey: Survey) -> Iterator[str]:
+def _check_node(step: UnitStep, survey: Survey) -> Iterator[str]:
     if "storage.dir" in (_changed_node_keys(step.unit, survey) or ()):
         yield (
             f"[storage] dir differs, so the node would start without its data; stop the node, move "

@@ -76,13 +76,13 @@ def _installed(surveys: Iterable[Survey]) -> list[Config]:
     return [config for config in map(parse_cluster, sorted(texts)) if config]
 
 
-def _forgotten(directory: Path) -> list[identities.Identity]:
+def _forgotten(directory: Path) -> list[identities.ServiceIdentity]:
     """Those that the list of revoked identities has had, and now lacks."""
     ever = identities.parse_identities(lines_ever_added(directory, REVOKED_FILE))
     return sorted(set(ever).difference(identities.revoked(directory)))
 
 
-def _revocation(identity: identities.Identity) -> str:
+def _revocation(identity: identities.ServiceIdentity) -> str:
     return f"the revocation of {identity} in {REVOKED_FILE}"
 
 

@@ -17,7 +17,7 @@ from coord.deployment.directory.edits import refuse_existing
 from coord.deployment.layout import ServicePaths
 from coord.deployment.model import Unit, database_settings
 from coord.deployment.remote.mysql_script import prepare
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
 from coord.sqldump import spool
@@ -52,10 +52,10 @@ def _if_stopped(state: str) -> Iterator[None]:
         raise
 
 
-class Database:
+class RemoteDatabase:
     """Raises CoordError."""
 
-    def __init__(self, connection: Connection, agent: Unit, name: str = "") -> None:
+    def __init__(self, connection: SshConnection, agent: Unit, name: str = "") -> None:
         application = ServicePaths(agent.instance).application
         self.name = name or application
         self.is_applications = self.name == application

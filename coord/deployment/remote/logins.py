@@ -3,22 +3,22 @@
 from collections.abc import Callable
 
 from coord.deployment.model import Host
-from coord.deployment.remote.ssh import Connection, NeedsPassword
+from coord.deployment.remote.ssh import NeedsPassword, SshConnection
 
 RETRY_S = 7.0
 """Between attempts to log in. `ufw limit` blocks an address at its sixth connection in 30 s."""
 
 
-class Logins:
+class SshLogins:
     """Has at most one connection to each host. Only one thread at a time may use a host's."""
 
     def __init__(self, ask_password: Callable[[str], str] | None) -> None:
         self._ask_password = ask_password
-        self._connections: dict[str, Connection] = {}
+        self._connections: dict[str, SshConnection] = {}
         self._passwords: dict[str, str] = {}
         """For sudo, by host. The operator types each only once."""
 
-    def connect(self, host: Host, *, may_ask: bool = True) -> Connection:
+    def connect(self, host: Host, *, may_ask: bool = True) -> SshConnection:
         """The open connection, or a new one. Raises HostError."""
         if (connection := self._connections.get(host.name)) and connection.is_open:
             return connection
@@ -34,7 +34,7 @@ class Logins:
             self._passwords[host.name] = ask(prompt)
             return self._passwords[host.name]
 
-        connection = Connection(host, password if ask or known else None)
+        connection = SshConnection(host, password if ask or known else None)
         self._connections[host.name] = connection
         return connection
 

@@ -5,14 +5,14 @@ from concurrent.futures import ThreadPoolExecutor
 
 from coord.config import Config
 from coord.deployment.model import Host
-from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.ssh import SshConnection
 from coord.net.addresses import join_address, split_address, validate_address
 
 OPEN, REFUSED = "open", "refused"
 """Results of `try_ports` in remote.sh. Any other means that the host was not reached."""
 
 
-def blocked_ports(connections: dict[Host, Connection], config: Config) -> list[str]:
+def blocked_ports(connections: dict[Host, SshConnection], config: Config) -> list[str]:
     """Describes the blocked ports. A refusal counts only if the port's own host can connect."""
     hosts = list(connections)
 

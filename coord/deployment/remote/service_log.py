@@ -17,8 +17,8 @@ from typing import Any, NamedTuple
 
 from coord.deployment.layout import ROUTER_KEYS, ServicePaths
 from coord.deployment.model import Host, Unit, database_settings
-from coord.deployment.remote.logins import RETRY_S, Logins
-from coord.deployment.remote.ssh import Connection, HostError, NeedsPassword
+from coord.deployment.remote.logins import RETRY_S, SshLogins
+from coord.deployment.remote.ssh import HostError, NeedsPassword, SshConnection
 from coord.system.clock import sleep
 from coord.system.threads import start_thread
 
@@ -33,7 +33,7 @@ for file in /run/log/journal/*/system.journal; do [ ! -e "$file" ] || echo volat
 """journald uses /run only until it may write to /var/log/journal."""
 
 
-class Entry(NamedTuple):
+class ServiceLogEntry(NamedTuple):
     time_us: int
     """By its host's clock."""
     host: str
@@ -57,7 +57,7 @@ class HostLog:
         """Of the newest entry that was read."""
         self._has_begun = False
 
-    def read(self, connection: Connection) -> list[Entry]:
+    def read(self, connection: SshConnection) -> list[ServiceLogEntry]:
         """At first the last `count` entries, and from then on those that have been added."""
         wanted = PAGE if self._has_begun else self._count
         if self._cursor:
@@ -72,7 +72,7 @@ class HostLog:
         self._cursor = rows[-1]["__CURSOR"] if rows else self._cursor
         return [*map(self._entry, rows)] if wanted else []
 
-    def gaps(self, connection: Connection) -> Iterator[str]:
+    def gaps(self, connection: SshConnection) -> Iterator[str]:
         """What the journal lacks."""
         agents = (one for one in self.host.units if one.kind == "agent" and one.database)
         agent = next((one for one in agents if one.instance == self._service), None)
@@ -90,7 +90,7 @@ class HostLog:
                 path = file if file.startswith("/") else f"{agent.data}/{file}"
                 yield f"the server on {self.host.name} writes its own log to {path}"
 
-    def _query(self, connection: Connection, *options: str) -> list[dict[str, Any]]:
+    def _query(self, connection: SshConnection, *options: str) -> list[dict[str, Any]]:
         units = (f"--unit={name}" for name in self._sources)
         form = ("--output=json", _FIELDS, "--all", "--quiet", "--no-pager")
         output = connection.call("run", "journalctl", *units, *form, *options)
@@ -99,11 +99,11 @@ class HostLog:
         except ValueError:
             raise HostError(f"{self.host.name}: journalctl has printed invalid JSON") from None
 
-    def _entry(self, row: dict[str, Any]) -> Entry:
+    def _entry(self, row: dict[str, Any]) -> ServiceLogEntry:
         unit = _text(row.get("UNIT") or row.get("_SYSTEMD_UNIT"))
         time_us, boot_id = int(row["__REALTIME_TIMESTAMP"]), _text(row.get("_BOOT_ID"))
         source = self._sources.get(unit, "")
-        return Entry(time_us, self.host.name, source, boot_id, _text(row.get("MESSAGE")))
+        return ServiceLogEntry(time_us, self.host.name, source, boot_id, _text(row.get("MESSAGE")))
 
 
 def _text(value: Any) -> str:
@@ -115,18 +115,18 @@ def _text(value: Any) -> str:
     return "\n".join(map(_text, value))
 
 
-def in_order(logs: Iterable[list[Entry]]) -> Iterator[Entry]:
+def in_order(logs: Iterable[list[ServiceLogEntry]]) -> Iterator[ServiceLogEntry]:
     """By time. A host's entries keep their order even where its clock was set back."""
     return merge(*logs, key=attrgetter("time_us"))
 
 
 def follow(
-    logs: list[HostLog], logins: Logins, silent: set[str], report: Callable[[str], None]
-) -> Generator[list[Entry], None, None]:
+    logs: list[HostLog], logins: SshLogins, silent: set[str], report: Callable[[str], None]
+) -> Generator[list[ServiceLogEntry], None, None]:
     """Yields the new entries at each interval, while any host can be followed. `silent` names the
     hosts that are known not to answer. Each has a thread, so that none delays another."""
     stop = Event()
-    pages: dict[HostLog, Queue[list[Entry]]] = {log: Queue(8) for log in logs}
+    pages: dict[HostLog, Queue[list[ServiceLogEntry]]] = {log: Queue(8) for log in logs}
 
     def poll(log: HostLog) -> None:
         name, pause_s = log.host.name, RETRY_S if log.host.name in silent else 0.0
@@ -153,7 +153,7 @@ def follow(
                     break
 
     threads = [start_thread(partial(poll, log), "log") for log in logs]
-    held: dict[HostLog, list[Entry]] = {log: [] for log in logs}
+    held: dict[HostLog, list[ServiceLogEntry]] = {log: [] for log in logs}
     try:
         while any(thread.is_alive() for thread in threads) or any(held.values()):
             # These wait for one round, in which the other hosts' earlier entries arrive.

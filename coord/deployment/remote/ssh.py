@@ -76,7 +76,7 @@ class NeedsPassword(HostError):
     """The login has succeeded, but nobody can be asked for sudo's password."""
 
 
-class Connection:
+class SshConnection:
     def __init__(self, host: Host, ask_password: Callable[[str], str] | None) -> None:
         """`ask_password` gets a prompt. Without it nobody is asked anything, so the host's key must
         be known."""

@@ -10,7 +10,7 @@ from typing import Any
 
 from coord.agent.process.state_lock import LOCK_FILE
 from coord.deployment.model import File, Host, Unit
-from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.ssh import SshConnection
 
 CLUSTER_FILE = "/etc/coord/cluster.toml"
 CA_FILE = "/ca.crt"
@@ -79,7 +79,7 @@ class Survey:
         return {int(row.split()[1].rpartition(":")[2], 16) for row in rows}
 
 
-def ask(connection: Connection, questions: Iterable[tuple[str, str]]) -> Survey:
+def ask(connection: SshConnection, questions: Iterable[tuple[str, str]]) -> Survey:
     words = connection.call("survey", *(word for pair in questions for word in pair)).split("\0")
     facts: dict[str, dict[str, str]] = defaultdict(dict)
     for kind, name, value in zip(words[0::3], words[1::3], words[2::3], strict=False):
@@ -87,7 +87,7 @@ def ask(connection: Connection, questions: Iterable[tuple[str, str]]) -> Survey:
     return Survey(facts)
 
 
-def take_survey(connection: Connection, host: Host, names: Iterable[str] = ()) -> Survey:
+def take_survey(connection: SshConnection, host: Host, names: Iterable[str] = ()) -> Survey:
     """`names` are those of other hosts, which this one has to resolve."""
     questions = [("package", VENV_PACKAGE), ("text", CLUSTER_FILE)]
     questions += [("mount", path) for path in WRITTEN_FOLDERS] + [("name", one) for one in names]
@@ -125,15 +125,15 @@ def unit_named(name: str) -> Unit:
     return Unit("agent" if template == "coord-agent" else "router", instance, ())
 
 
-def _members(connection: Connection, unit: Unit) -> list[MemberName]:
+def _members(connection: SshConnection, unit: Unit) -> list[MemberName]:
     return [(entry["group"], entry["member"]) for entry in member_statuses(connection, unit)]
 
 
-def member_statuses(connection: Connection, unit: Unit) -> list[dict[str, Any]]:
+def member_statuses(connection: SshConnection, unit: Unit) -> list[dict[str, Any]]:
     return list(agent_status(connection, unit).get("members", []))
 
 
-def agent_status(connection: Connection, unit: Unit) -> dict[str, Any]:
+def agent_status(connection: SshConnection, unit: Unit) -> dict[str, Any]:
     """The exit status tells the member's role, and the log may follow the JSON."""
     command = (AGENT, "--config", main_file(unit), "status", "--output", "json")
     _, output = connection.try_call("run", *command)

@@ -11,7 +11,7 @@ from coord.config.lease_advice import DELAYS_PER_LEASE, advised_lease_ms
 from coord.config.load import parse, read_text, read_toml
 from coord.config.schema import Config, Latencies, Timing
 from coord.config.timing import APPEND_PERIOD_MS, analyze_timing
-from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.ssh import SshConnection
 from coord.errors import ConfigError
 from coord.net.addresses import split_address
 
@@ -40,10 +40,10 @@ class Proposal:
         return "\n".join(("", comment, "[timing]", *self.lines, ""))
 
 
-def measure(connections: Sequence[Connection], config: Config) -> Latencies:
+def measure(connections: Sequence[SshConnection], config: Config) -> Latencies:
     """The worst of each kind. All hosts work at once, because they may share a machine."""
 
-    def sample(connection: Connection) -> str:
+    def sample(connection: SshConnection) -> str:
         others = [node for node in config.nodes if node.name != connection.host.name]
         if len(others) == len(config.nodes):
             return connection.call("measure", "")

@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 
 from coord.deployment.restore.node_backups import NodeBackup
 from coord.deployment.restore.record import first_id
-from coord.deployment.restore.sources import Source
+from coord.deployment.restore.sources import StateSource
 
 
 @dataclass(slots=True)
-class Findings:
+class RestoreFindings:
     """What the restore has found, by hostname."""
 
     hosts: set[str]
@@ -20,7 +20,7 @@ class Findings:
     """The hosts with the old cluster's files, and the lost ones that answer at an old address."""
     blank: set[str] = field(default_factory=set)
     """The hosts without coord's files."""
-    sources: list[Source] = field(default_factory=list)
+    sources: list[StateSource] = field(default_factory=list)
     unreadable: dict[str, str] = field(default_factory=dict)
     """Why a host with a node's files has no source."""
     backups: list[NodeBackup] = field(default_factory=list)
@@ -30,7 +30,7 @@ class Findings:
         heading = "the hosts have these backups, newest first; to use one, add --backup HOST:FILE"
         return [heading, *(f"  {one}" for one in self.backups)] if self.backups else []
 
-    def note_backups(self, chosen: Source) -> Iterator[str]:
+    def note_backups(self, chosen: StateSource) -> Iterator[str]:
         """For the plan: each host's newest, and whether it has more than the chosen state."""
         newest = {one.host: one for one in reversed(self.backups)}
         for _, one in sorted(newest.items()):
@@ -38,10 +38,10 @@ class Findings:
                 remark = "is more advanced" if one.is_ahead_of(chosen) else "is not used"
                 yield f"the backup {one} {remark}; --backup with that name restores it"
 
-    def choose(self, given: Source | None) -> Source | None:
+    def choose(self, given: StateSource | None) -> StateSource | None:
         return given or max(self.sources, key=lambda one: one.rank, default=None)
 
-    def check_lost(self, lost: Collection[str], given: Source | None) -> Iterator[str]:
+    def check_lost(self, lost: Collection[str], given: StateSource | None) -> Iterator[str]:
         """Objects unless the restore stops each old node, or the operator names it."""
         newest = self.choose(None) or given
         listed = {node.name for node in newest.state.roster.nodes} if newest else set()
@@ -55,7 +55,7 @@ class Findings:
             found = "has no coord" if name in self.blank else "had a node, but has no host now"
             yield f"{name} {found}; if its old machine cannot return, add: --lost {name}"
 
-    def check_sources(self, given: Source | None, cluster_id: str) -> Iterator[str]:
+    def check_sources(self, given: StateSource | None, cluster_id: str) -> Iterator[str]:
         if (chosen := self.choose(given)) is None:
             yield from (f"{name}: {why}" for name, why in self.unreadable.items())
             yield "no node's data can be read; name your newest backup with --backup FILE"

@@ -14,7 +14,7 @@ from coord.deployment.rollout.site import Site
 _PROMOTIONS = f'journalctl "--unit=$1" --output=cat | grep -a "{PROMOTED}" | tail -n 100'
 
 
-class MemberFacts(NamedTuple):
+class MemberData(NamedTuple):
     member: str
     last_term: int
     """The highest known term in which it was primary, or 0."""
@@ -28,7 +28,7 @@ class MemberFacts(NamedTuple):
 
 def describe_members(
     site: Site, group: types_pb2.Group, old: State, lost: Collection[str]
-) -> Iterator[MemberFacts]:
+) -> Iterator[MemberData]:
     """Each member's facts, from `old` and the agents' logs."""
     name = GroupName(group.name)
     terms: list[tuple[str, int]] = [
@@ -43,7 +43,7 @@ def describe_members(
         _, log = site.connect(host).try_call("run", "sh", "-c", _PROMOTIONS, "sh", unit.name)
         terms += [(unit.member, int(term)) for term in re.findall(r" slot 0 term (\d+)", log)]
     for member in group.members:
-        yield MemberFacts(
+        yield MemberData(
             member.id,
             max((term for owner, term in terms if owner == member.id), default=0),
             before is not None and member.id in before.heirs,

@@ -6,8 +6,8 @@ from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import Final, NamedTuple
 
-from coord.deployment.remote.ssh import Connection
-from coord.deployment.restore.sources import Source
+from coord.deployment.remote.ssh import SshConnection
+from coord.deployment.restore.sources import StateSource
 from coord.errors import StorageError
 from coord.wire.backups import MAX_HEADER_BYTES, decode_header
 
@@ -35,20 +35,20 @@ class NodeBackup(NamedTuple):
     def is_called(self, name: str) -> bool:
         return name in (self.name, f"{self.host}:{self.path}")
 
-    def is_ahead_of(self, source: Source) -> bool:
+    def is_ahead_of(self, source: StateSource) -> bool:
         own = self.raft_term, self.applied_index
         return self.cluster_id == source.identity.id and own > source.rank[1:]
 
-    def fetch(self, connection: Connection) -> Source:
+    def fetch(self, connection: SshConnection) -> StateSource:
         """Raises StorageError if it is damaged."""
         connection.stream("backup", ["cat", "--", self.path], io.BytesIO(), content := io.BytesIO())
-        return Source.of(self.name, content.getvalue())
+        return StateSource.of(self.name, content.getvalue())
 
     def __str__(self) -> str:
         return f"{self.name} (raft term {self.raft_term}, log index {self.applied_index})"
 
 
-def find_backups(connection: Connection, folders: Iterable[Path]) -> Iterator[NodeBackup]:
+def find_backups(connection: SshConnection, folders: Iterable[Path]) -> Iterator[NodeBackup]:
     """Reads only their headers."""
     for line in connection.call("run", "sh", "-c", _LIST, "sh", *map(str, folders)).splitlines():
         path, _, first = line.partition("\t")

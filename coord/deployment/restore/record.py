@@ -20,7 +20,7 @@ CHOSEN: Final = "chosen.backup"
 
 
 @dataclass(slots=True)
-class Record:
+class RestoreRecord:
     """One restore, valid while cluster.toml has `id`. No host's data changes earlier."""
 
     old_id: str = ""
@@ -88,12 +88,12 @@ def forget_ancestors(directory: Path, cluster_id: str) -> None:
                     file["member"]["cluster"] = cluster_id
 
 
-def last_restore(directory: Path) -> Record:
+def last_restore(directory: Path) -> RestoreRecord:
     # Raises ConfigError.
     try:
-        return Record(**json.loads(read_utf8(directory / FILE)))
+        return RestoreRecord(**json.loads(read_utf8(directory / FILE)))
     except FileNotFoundError:
-        return Record()
+        return RestoreRecord()
     except (OSError, ValueError, TypeError) as error:
         raise ConfigError(
             f"cannot read {directory / FILE} ({error}): repair or delete it"

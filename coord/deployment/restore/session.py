@@ -24,21 +24,21 @@ from coord.deployment.editing.new_host import parse_host
 from coord.deployment.model import Host
 from coord.deployment.planning.plan import is_turned_off, parse_cluster, plan_host
 from coord.deployment.remote.ports import OPEN
-from coord.deployment.remote.ssh import Connection, HostError, NeedsPassword
+from coord.deployment.remote.ssh import HostError, NeedsPassword, SshConnection
 from coord.deployment.remote.survey import CLUSTER_FILE, MemberName, Survey, ask
 from coord.deployment.restore.epochs import HOST_TRACES, directory_traces, highest_epoch
-from coord.deployment.restore.findings import Findings
+from coord.deployment.restore.findings import RestoreFindings
 from coord.deployment.restore.members import describe_members
 from coord.deployment.restore.node_backups import NodeBackup, find_backups
 from coord.deployment.restore.record import (
     CHOSEN,
     FILE,
-    Record,
+    RestoreRecord,
     last_restore,
     rename_cluster,
     restored_id,
 )
-from coord.deployment.restore.sources import COORDCTL, Source, from_disk, from_node
+from coord.deployment.restore.sources import COORDCTL, StateSource, from_disk, from_node
 from coord.deployment.restore.steps import RestoreRollout
 from coord.deployment.rollout.agents_password import lock_out
 from coord.deployment.rollout.changes import HostChanges
@@ -65,7 +65,7 @@ class Restore:
         self,
         site: Site,
         lost: Mapping[str, str],
-        given: Source | str | None,
+        given: StateSource | str | None,
         wheels: dict[str, bytes],
     ) -> None:
         # `lost` has each lost host's new `[USER@]ADDRESS`, or an empty string. `given` is a backup,
@@ -162,8 +162,8 @@ class Restore:
             found += find_backups(self._site.connect(host), folders)
         return sorted(found, reverse=True)
 
-    def _fetch(self, name: str) -> Source:
-        findings = Findings(set(), backups=self._find_backups())
+    def _fetch(self, name: str) -> StateSource:
+        findings = RestoreFindings(set(), backups=self._find_backups())
         if not (named := [one for one in findings.backups if one.is_called(name)]):
             refuse([f"{name} is neither a file nor a backup on a host", *findings.list_backups()])
         host = next(host for host in self._surveys if host.name == named[0].host)
@@ -190,10 +190,12 @@ class Restore:
                 f"delete {FILE}"
             )
 
-    def _examine(self, before: tuple[Host, ...]) -> Findings:
+    def _examine(self, before: tuple[Host, ...]) -> RestoreFindings:
         """Surveys the hosts, and raises unless it may go on. `before`: old addresses."""
         record, continues = self._record, self._record.stage == "chosen"
-        findings = Findings({host.name for host in self._surveys}, backups=self._find_backups())
+        findings = RestoreFindings(
+            {host.name for host in self._surveys}, backups=self._find_backups()
+        )
         for host, survey in self._surveys.items():
             own = self._installed.get(host)
             if host.units and not survey.facts.get("file"):
@@ -207,7 +209,7 @@ class Restore:
             connection, node = self._site.connect(host), own.node(host.name)
             found = from_disk(connection, str(own.data_dir(node.name)))
             if isinstance(found, str) and self._surveys[host].is_running(_node_unit(host)):
-                refuse([WORKS] if isinstance(from_node(connection, node), Source) else [])
+                refuse([WORKS] if isinstance(from_node(connection, node), StateSource) else [])
                 found = from_node(connection, node, "--stale")
             if isinstance(found, str):
                 findings.unreadable[host.name] = found
@@ -237,7 +239,7 @@ class Restore:
             if all(host.ssh != other.ssh for other in self._surveys):
                 self._console.log(f"checking the old address of {host.name} ({host.ssh})")
                 try:
-                    with closing(Connection(host, None)) as connection:
+                    with closing(SshConnection(host, None)) as connection:
                         answers = bool(ask(connection, ()).units())
                 except HostError as error:
                     answers = isinstance(error, NeedsPassword)
@@ -250,7 +252,7 @@ class Restore:
             lines = self._site.connect(host).call("try_ports", *words).splitlines()
             yield from (name for name in self._lost if f"{name} {OPEN}" in lines)
 
-    def _plan(self, findings: Findings, changes: list[HostChanges]) -> dict[str, Any]:
+    def _plan(self, findings: RestoreFindings, changes: list[HostChanges]) -> dict[str, Any]:
         hosts = []
         for host in (one.plan.host for one in changes):
             has_node = _has_node(host)
@@ -289,22 +291,22 @@ class Restore:
         ]
         return {"hosts": hosts, "cluster": cluster, "notes": notes}
 
-    def _judge(self, chosen: Source, old: list[Source]) -> OldAuthority:
+    def _judge(self, chosen: StateSource, old: list[StateSource]) -> OldAuthority:
         config = self._config
         return judge(chosen.state, config.settings, config.groups, [one.state for one in old])
 
-    def _unrecorded_databases(self, chosen: Source) -> set[str]:
+    def _unrecorded_databases(self, chosen: StateSource) -> set[str]:
         groups = {unit.group for host in self._surveys for unit in host.units if unit.data}
         return groups - {name for name, group in chosen.state.groups.items() if group.data}
 
-    def _saved(self) -> list[Source]:
+    def _saved(self) -> list[StateSource]:
         """The backups, chosen first."""
         files = self._record.backups(self._site.directory)
-        return [Source.of(name, files[name]) for name in sorted(files, key=CHOSEN.__ne__)]
+        return [StateSource.of(name, files[name]) for name in sorted(files, key=CHOSEN.__ne__)]
 
     # ---- after it ----
 
-    def _revoke_lost(self, edits: Edits, findings: Findings) -> list[str]:
+    def _revoke_lost(self, edits: Edits, findings: RestoreFindings) -> list[str]:
         """Members follow a restore, so those of a lost machine would join the new cluster too.
         Returns notes."""
         directory = self._site.directory
@@ -334,7 +336,7 @@ class Restore:
             traces.append(self._site.connect(host).call("run", *command))
         return max(self._record.epoch, highest_epoch(traces))
 
-    def _stop_and_choose(self, findings: Findings) -> None:
+    def _stop_and_choose(self, findings: RestoreFindings) -> None:
         for host in self._installed:
             self._console.say(f"{host.name}: stopping {_node_unit(host)}")
             self._site.connect(host).call("stop", _node_unit(host))
@@ -343,7 +345,7 @@ class Restore:
         findings.sources = []  # A node may have received more since the plan.
         for host, own in self._installed.items():
             found = from_disk(self._site.connect(host), str(own.data_dir(own.node(host.name).name)))
-            if isinstance(found, Source):
+            if isinstance(found, StateSource):
                 findings.sources.append(found)
             elif host.name not in findings.unreadable:
                 raise HostError(f"{host.name}: its node's data cannot be read any more: {found}")
@@ -355,7 +357,7 @@ class Restore:
             epoch = epoch_at(SystemClock().wall_ms(), max(self._highest_epoch(), authority.epoch))
         except ValueError as error:
             raise ConfigError(f"{error}; is the clock right?") from None
-        self._record = Record(cluster.id, restored_id(cluster.id, epoch), epoch, "chosen")
+        self._record = RestoreRecord(cluster.id, restored_id(cluster.id, epoch), epoch, "chosen")
         self._record.lost.update(self._lost)
         old = {f"old-{one.name}.backup": one.content for one in findings.sources}
         self._record.save(self._site.directory, {CHOSEN: chosen.content, **old})

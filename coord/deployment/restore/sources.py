@@ -8,7 +8,7 @@ from typing import Final, Self
 from coord.config.schema import NodeConfig
 from coord.core.identity import ClusterIdentity
 from coord.core.state import State
-from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.ssh import SshConnection
 from coord.deployment.remote.survey import CLUSTER_FILE
 from coord.engine.bootstrap import FIRST_TERM
 from coord.wire.backups import decode_backup
@@ -19,7 +19,7 @@ _SAVE: Final = f'if {COORDCTL} "$@" saved.backup >/dev/null; then cat saved.back
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class StateSource:
     name: str
     """The node's or file's name."""
     content: bytes = field(repr=False)
@@ -46,7 +46,7 @@ class Source:
         """Whether its node has had a leader since any restore."""
         return self.raft_term > FIRST_TERM or not self.identity.epoch
 
-    def is_related_to(self, other: "Source") -> bool:
+    def is_related_to(self, other: "StateSource") -> bool:
         earlier, later = sorted((self.identity, other.identity), key=lambda one: one.epoch)
         return later.continues(earlier) or later.is_later_sibling_of(earlier)
 
@@ -60,21 +60,21 @@ class Source:
         return f"{self.name} ({facts})"
 
 
-def from_disk(connection: Connection, directory: str) -> Source | str:
+def from_disk(connection: SshConnection, directory: str) -> StateSource | str:
     """The state of a stopped node, or why there is none."""
     return _save(connection, "backup", "save", "--data-dir", directory)
 
 
-def from_node(connection: Connection, node: NodeConfig, *options: str) -> Source | str:
+def from_node(connection: SshConnection, node: NodeConfig, *options: str) -> StateSource | str:
     """A running node's state, asked on its host: the workstation may be refused."""
     target = ("--config", CLUSTER_FILE, "-e", node.api)
     return _save(connection, *target, "backup", "save", *options)
 
 
-def _save(connection: Connection, *arguments: str) -> Source | str:
+def _save(connection: SshConnection, *arguments: str) -> StateSource | str:
     command, output = ["sh", "-c", _SAVE, "sh", *arguments], io.BytesIO()
     messages = connection.stream("backup", command, io.BytesIO(), output)
     if not output.getvalue():
         return " ".join(messages.split()).removeprefix("error: ").partition(". ")[0]
-    source = Source.of(connection.host.name, output.getvalue())
+    source = StateSource.of(connection.host.name, output.getvalue())
     return source if source.identity else "its node never joined a cluster"

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from coord.core.warnings import GroupCode
 from coord.deployment.model import Host
-from coord.deployment.planning.plan import Action
+from coord.deployment.planning.plan import UnitAction
 from coord.deployment.rollout.gate import NotHealthy
 from coord.deployment.rollout.stages.certificates import trust_new_authorities
 from coord.deployment.rollout.stages.delays import REPORT_S
@@ -76,7 +76,7 @@ class RestoreRollout:
             )
         self._gate.wait()
         for host, step in (tasks := behind()):
-            host.set_pending(step, Action.RESTART)
+            host.set_pending(step, UnitAction.RESTART)
         return [{"host": host.name, "unit": step.unit.name} for host, step in tasks]
 
     def _is_absent(self, task: Task) -> bool:

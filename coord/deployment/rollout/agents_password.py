@@ -16,7 +16,7 @@ from coord.deployment.directory.edits import all_or_nothing
 from coord.deployment.layout import CLUSTER_FILE
 from coord.deployment.model import Host, Unit, database_settings
 from coord.deployment.planning.plan import plan_host
-from coord.deployment.remote.database import Database
+from coord.deployment.remote.database import RemoteDatabase
 from coord.deployment.remote.survey import MemberName
 from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.database_access import database_agents
@@ -179,7 +179,7 @@ class PasswordChange:
             name = self._service, unit.member
             status = self._gate.member(name).replication
             if host in primaries:  # It may count as failing, because it has no standby.
-                if not Database(self._site.connect(host), unit).is_primary():
+                if not RemoteDatabase(self._site.connect(host), unit).is_primary():
                     yield f"{'/'.join(name)} does not accept the new password yet"
             elif problem := self._gate.member_problem(name):
                 yield problem

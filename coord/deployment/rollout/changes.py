@@ -6,8 +6,14 @@ from coord.deployment.layout import ServicePaths
 from coord.deployment.loading.python_environment import drop_in, installer, path_variable
 from coord.deployment.model import File, Unit
 from coord.deployment.package import Package
-from coord.deployment.planning.plan import Action, HostPlan, Step, missing_programs, upgrade_action
-from coord.deployment.remote.ssh import Connection, HostError, last_lines
+from coord.deployment.planning.plan import (
+    HostPlan,
+    UnitAction,
+    UnitStep,
+    missing_programs,
+    upgrade_action,
+)
+from coord.deployment.remote.ssh import HostError, SshConnection, last_lines
 from coord.deployment.remote.survey import AGENT, ask, main_file, member_statuses
 from coord.errors import ConfigError
 
@@ -29,7 +35,7 @@ def read_wheels(folder: Path) -> dict[str, bytes]:
 
 class HostChanges:
     def __init__(
-        self, connection: Connection, plan: HostPlan, package: Package, wheels: dict[str, bytes]
+        self, connection: SshConnection, plan: HostPlan, package: Package, wheels: dict[str, bytes]
     ) -> None:
         self.plan = plan
         self.name = plan.host.name
@@ -82,12 +88,12 @@ class HostChanges:
         self._connection.call("record", "package", self.plan.install)
         self.plan.install = ""
 
-    def install_requirements(self, step: Step) -> None:
+    def install_requirements(self, step: UnitStep) -> None:
         """Builds the unit's Python environment, which its files then put into use."""
         unit = step.unit
         assert unit.environment is not None
         if step.running and drop_in(unit.environment, unit.name) not in step.write:
-            self.set_pending(step, Action.RESTART)  # No file would tell a later run.
+            self.set_pending(step, UnitAction.RESTART)  # No file would tell a later run.
         command, files = installer(unit.environment, unit.user, self._wheels)
         status, output = self._connection.try_call("run", *command, payload=files)
         if status:
@@ -100,7 +106,7 @@ class HostChanges:
             )
         step.install_requirements = False
 
-    def apply(self, step: Step, *, check: bool = True) -> None:
+    def apply(self, step: UnitStep, *, check: bool = True) -> None:
         """Writes the unit's files, and reloads it unless it has to be started or restarted. If an
         agent rejects them, the previous files are put back, so that it can start after a reboot."""
         unit = step.unit
@@ -118,7 +124,7 @@ class HostChanges:
         if unit.kind == "agent":
             try:
                 # An interrupted run may have written files without checking them.
-                is_changed = paths or not step.running or step.action > Action.RELOAD
+                is_changed = paths or not step.running or step.action > UnitAction.RELOAD
                 if check and unit.files and is_changed:
                     self._check_agent(unit)
                 if step.verb == "reload":
@@ -131,7 +137,7 @@ class HostChanges:
                     self.set_pending(other, before)
                 undone = "\n  Its files are as they were before." if paths else ""
                 raise HostError(f"{error.message}{self.log(unit)}{undone}") from None
-        elif unit.kind == "node" and step.running and step.action is Action.RELOAD:
+        elif unit.kind == "node" and step.running and step.action is UnitAction.RELOAD:
             self.systemctl("reload", unit)
         has_drop_in = any(path.startswith("/etc/systemd/") for path in paths)
         if has_drop_in and step.verb not in ("start", "restart"):
@@ -139,11 +145,11 @@ class HostChanges:
         if step.enable:
             self.systemctl("enable", unit)
 
-    def undo(self, step: Step) -> None:
+    def undo(self, step: UnitStep) -> None:
         """Puts back the files that `apply` has changed. A new member keeps its files."""
         if step.enable:
             return
-        self.set_pending(step, Action.RESTART)
+        self.set_pending(step, UnitAction.RESTART)
         self._connection.call("restore", *(file.path for file in step.write), *step.remove)
 
     def reload_agent(self, unit: Unit) -> None:
@@ -154,11 +160,11 @@ class HostChanges:
         path = ["env", path_variable(unit.environment)] if unit.environment else []
         self._run(*path, AGENT, "--config", main_file(unit), "check", "--allow-ambiguous")
 
-    def replace_credentials(self, step: Step, *files: File) -> None:
+    def replace_credentials(self, step: UnitStep, *files: File) -> None:
         """Agents and routers notice new certificates by themselves, but a database does not."""
         before, is_node = step.pending, step.unit.kind == "node"
         reloads = step.running and (is_node or bool(step.unit.data))
-        self.set_pending(step, max(before, Action.RELOAD) if reloads else before)
+        self.set_pending(step, max(before, UnitAction.RELOAD) if reloads else before)
         self._place([file for file in files if file not in self._placed])
         if reloads and is_node:
             self.systemctl("reload", step.unit)
@@ -166,14 +172,14 @@ class HostChanges:
             self.reload_agent(step.unit)
         self.set_pending(step, before)
 
-    def restart(self, step: Step) -> None:
+    def restart(self, step: UnitStep) -> None:
         """Also starts a unit. That puts all of its files into effect."""
         self._run("systemctl", "daemon-reload")
         self.systemctl("restart", step.unit)
         step.running, step.action = True, _started(step.unit)
         self.set_pending(step, step.action)
 
-    def finish(self, step: Step) -> None:
+    def finish(self, step: UnitStep) -> None:
         """Call it when the unit is known to work."""
         if step.unit.files:
             paths = "\n".join(file.path for file in step.unit.files)
@@ -184,9 +190,9 @@ class HostChanges:
             self._connection.call("remove_environments", folder, *kept)
         if step.unfinished:
             self._connection.call("record", f"unfinished/{step.unit.name}", "")
-        self.set_pending(step, Action.NONE)
+        self.set_pending(step, UnitAction.NONE)
 
-    def set_pending(self, step: Step, action: Action) -> None:
+    def set_pending(self, step: UnitStep, action: UnitAction) -> None:
         if action != step.pending:
             value = action.name if action else ""
             self._connection.call("record", f"pending/{step.unit.name}", value)
@@ -219,7 +225,7 @@ class HostChanges:
             f"\n  The log of {unit.name} on {self.name} ends:\n{last_lines(text)}" if text else ""
         )
 
-    def _replace_files(self, step: Step, files: list[File]) -> None:
+    def _replace_files(self, step: UnitStep, files: list[File]) -> None:
         """Old files go last, so that a failure leaves them. But one goes first if a new file or its
         folder needs the path."""
         new = {file.path for file in files}
@@ -258,6 +264,6 @@ def _parents(path: str) -> set[str]:
     return set(map(str, PurePosixPath(path).parents))
 
 
-def _started(unit: Unit) -> Action:
+def _started(unit: Unit) -> UnitAction:
     """The record for a unit that has started, but is not known to work. A later run checks it."""
-    return Action.NONE if unit.kind == "router" else Action.RELOAD
+    return UnitAction.NONE if unit.kind == "router" else UnitAction.RELOAD

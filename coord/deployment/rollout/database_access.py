@@ -3,7 +3,7 @@
 from contextlib import closing
 
 from coord.deployment.model import Host, Unit
-from coord.deployment.remote.database import Database
+from coord.deployment.remote.database import RemoteDatabase
 from coord.deployment.rollout.site import Site
 from coord.errors import NotFound, Unavailable
 
@@ -15,12 +15,12 @@ def database_agents(site: Site, service: str) -> dict[Host, Unit]:
     return agents
 
 
-def open_database(site: Site, service: str, name: str = "", *, lock: bool = True) -> Database:
+def open_database(site: Site, service: str, name: str = "", *, lock: bool = True) -> RemoteDatabase:
     """On the service's primary."""
     agents = database_agents(site, service)
     with closing(site.gate()) as gate:
         gate.begin(())
         for host, unit in agents.items():
             if gate.member((service, unit.member)).slots:
-                return Database(site.connect(host, lock=lock), unit, name)
+                return RemoteDatabase(site.connect(host, lock=lock), unit, name)
     raise Unavailable(f"{service} has no primary" if gate.status else gate.why_unknown)

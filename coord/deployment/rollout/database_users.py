@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
 from coord.deployment.model import Host, Unit
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.site import DEPLOY, Site, refuse
 
@@ -80,7 +80,7 @@ def _start(site: Site, host: Host, unit: Unit) -> str:
             except HostError:
                 if connection.is_open:
                     raise
-        with closing(Connection(host, site.console.password_prompt())) as connection:
+        with closing(SshConnection(host, site.console.password_prompt())) as connection:
             connection.call(*command)
     except HostError as error:
         return f"{unit.group} is still stopped on {error.message}"

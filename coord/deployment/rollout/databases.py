@@ -18,7 +18,7 @@ from coord.deployment.editing.service_texts import scram_secret
 from coord.deployment.layout import CLUSTER_FILE, DROP_INS, UNPINNED, ServicePaths
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.planning import versions
-from coord.deployment.remote.database import Database
+from coord.deployment.remote.database import RemoteDatabase
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.remote.survey import ask
 from coord.deployment.rollout.database_access import database_agents, open_database
@@ -33,7 +33,7 @@ ELECTION_S = 10.0
 """Time to elect a leader, which may be lost too."""
 
 
-def back_up(site: Site, service: str, name: str, file: Path) -> Database:
+def back_up(site: Site, service: str, name: str, file: Path) -> RemoteDatabase:
     """Neither a deployment nor a move waits for it, so it begins again if its server stops."""
     database = open_database(site, service, name, lock=False)
     for _ in range(BACKUP_RETRIES):
@@ -71,7 +71,7 @@ def _keeps_primary(site: Site, service: str) -> bool:
     return False
 
 
-def _wait_for_primary(site: Site, service: str, name: str) -> Database:
+def _wait_for_primary(site: Site, service: str, name: str) -> RemoteDatabase:
     def problems() -> Iterator[str]:
         with suppress(Unavailable):
             if open_database(site, service, name, lock=False).is_primary():
@@ -179,7 +179,7 @@ def _set_application_password(site: Site, file: PasswordFile) -> None:
         file.put_in_place()
 
 
-def _accept_both(database: Database, old: str, new: str) -> str:
+def _accept_both(database: RemoteDatabase, old: str, new: str) -> str:
     """The SQL for MariaDB or MySQL. Someone may have chosen the old password."""
     alter, escaped = f"ALTER USER `{database.name}`", re.sub(r"(['\\])", r"\1\1", old)
     if database.kind == "mysql":  # The first statement undoes an interrupted run.

@@ -6,7 +6,7 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.core.state import State
 from coord.deployment.model import Host
 from coord.deployment.remote.survey import MemberName
-from coord.deployment.rollout.interfaces import Client, Cluster, Console
+from coord.deployment.rollout.interfaces import NodeClient, RunningCluster, Terminal
 from coord.errors import CoordError, PermissionDenied, Unauthenticated, Unavailable
 from coord.system.clock import monotonic_s, sleep
 from coord.wire.conditions import Condition, staleness_of
@@ -39,12 +39,14 @@ class NotHealthy(CoordError):
 
 
 class HealthGate:
-    def __init__(self, cluster: Cluster, console: Console, timeout_factor: float = 1) -> None:
+    def __init__(
+        self, cluster: RunningCluster, console: Terminal, timeout_factor: float = 1
+    ) -> None:
         self.timeout_factor = timeout_factor
         """See `config.Timing`."""
         self._cluster = cluster
         self._console = console
-        self._client: Client | None = None
+        self._client: NodeClient | None = None
         self.timeout_s = (cluster.timeout_ms or TIMEOUT_MS * timeout_factor) / 1000
         self.status: Status | None = None
         """The last current response. None: the last attempt got none, because of `why_unknown`."""
@@ -91,7 +93,7 @@ class HealthGate:
                 self.why_unknown = staleness.message if staleness else "the nodes have no majority"
         return self.status
 
-    def client(self) -> Client:
+    def client(self) -> NodeClient:
         timeout_ms = round(CALL_TIMEOUT_MS * self.timeout_factor)
         self._client = self._client or self._cluster.connect(timeout_ms)
         return self._client

@@ -13,7 +13,7 @@ from coord.config.diff import Difference
 Response = TypeVar("Response", bound=Message)
 
 
-class Client(Protocol):
+class NodeClient(Protocol):
     """Calls the nodes' API. Raises CoordError."""
 
     def call(self, request: Message, response_type: type[Response]) -> Response: ...
@@ -26,13 +26,13 @@ class Client(Protocol):
     def close(self) -> None: ...
 
 
-class Cluster(Protocol):
+class RunningCluster(Protocol):
     """The running cluster. Its operations print their own progress, and raise if they fail."""
 
     timeout_ms: int | None
     """The operator's limit for each wait, if there is one."""
 
-    def connect(self, timeout_ms: int) -> Client: ...
+    def connect(self, timeout_ms: int) -> NodeClient: ...
 
     def needs_ssh_prompt(self, deploy_file: Path, config: Config) -> bool:
         """Whether only ssh tunnels reach the nodes, and none can be opened without a prompt."""
@@ -42,7 +42,7 @@ class Cluster(Protocol):
 
     def apply_settings(self) -> None: ...
 
-    def violations(self, client: Client) -> list[str]:
+    def violations(self, client: NodeClient) -> list[str]:
         """What `coordctl verify` finds, through a client from `connect`."""
 
     def restart_programs(self, group: str, members: tuple[str, ...], *, yes: bool) -> None:
@@ -52,7 +52,7 @@ class Cluster(Protocol):
         """By default to the best standby, and in the name of `coordctl deploy`."""
 
 
-class Console(Protocol):
+class Terminal(Protocol):
     """The operator's terminal."""
 
     def say(self, line: str, *, err: bool = False) -> None:

@@ -15,8 +15,8 @@ from coord.config import load
 from coord.deployment.editing.recovery import recorded_name
 from coord.deployment.model import Host
 from coord.deployment.planning.plan import check_cluster
-from coord.deployment.remote.logins import RETRY_S, Logins
-from coord.deployment.remote.ssh import Connection, HostError, NeedsPassword, last_lines
+from coord.deployment.remote.logins import RETRY_S, SshLogins
+from coord.deployment.remote.ssh import HostError, NeedsPassword, SshConnection, last_lines
 from coord.deployment.remote.survey import Survey, take_survey
 from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
@@ -42,7 +42,7 @@ systemctl reboot || {{ [ $# = 0 ] || systemctl start -- $*; echo {REFUSED}; exit
 class Reboot:
     """Raises CoordError."""
 
-    def __init__(self, site: Site, logins: Logins, names: tuple[str, ...], *, yes: bool) -> None:
+    def __init__(self, site: Site, logins: SshLogins, names: tuple[str, ...], *, yes: bool) -> None:
         self._site, self._console, self._logins, self._yes = site, site.console, logins, yes
         self._deployment = site.load()
         self._config = load(self._deployment.config_path)
@@ -108,7 +108,7 @@ class Reboot:
         refuse([problem for host in self._waiting for problem in self._lasting_problems(host)])
         return [f"{host.name} does not answer, and is left out" for host in lost]
 
-    def _survey(self, connection: Connection) -> None:
+    def _survey(self, connection: SshConnection) -> None:
         connection.lock(self._console.show_waiting)
         self._boot_ids[connection.host] = _boot_id(connection)
         self._surveys[connection.host] = take_survey(connection, connection.host)
@@ -282,5 +282,5 @@ class Reboot:
         return f"{text}This command has drained nothing; {command}"
 
 
-def _boot_id(connection: Connection) -> str:
+def _boot_id(connection: SshConnection) -> str:
     return connection.call("run", "cat", BOOT_ID).strip()

@@ -27,7 +27,7 @@ from coord.deployment.restore.record import end_restore, refuse_during_restore
 from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate
-from coord.deployment.rollout.interfaces import Cluster
+from coord.deployment.rollout.interfaces import RunningCluster
 from coord.deployment.rollout.last_primary import check_data, first_members, forget_started
 from coord.deployment.rollout.lost_hosts import find_rebuilt, has_node_data, refuse_rebuilt
 from coord.deployment.rollout.older_releases import refuse_older_cluster, refuse_older_units
@@ -258,7 +258,7 @@ def refuse_to_undo(site: Site, surveys: dict[Host, Survey], changes: list[HostCh
     )
 
 
-def _revoked(changes: list[HostChanges]) -> list[identities.Identity]:
+def _revoked(changes: list[HostChanges]) -> list[identities.ServiceIdentity]:
     return identities.parse_identities(name for host in changes for name in host.plan.revoked)
 
 
@@ -323,7 +323,7 @@ def _refuse_partial_installation(
         )
 
 
-def _compare_settings(cluster: Cluster) -> list[str]:
+def _compare_settings(cluster: RunningCluster) -> list[str]:
     """What `config apply` will do. Raises if the list of nodes differs, which takes an operator."""
     try:
         differences = cluster.compare_settings()

@@ -9,10 +9,10 @@ from coord.deployment.directory import history
 from coord.deployment.loading import directory
 from coord.deployment.model import Deployment, Host, Unit
 from coord.deployment.planning import reverts
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.remote.survey import Survey, take_survey
 from coord.deployment.rollout.gate import HealthGate
-from coord.deployment.rollout.interfaces import Cluster, Console
+from coord.deployment.rollout.interfaces import RunningCluster, Terminal
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import parse_ip, split_host_port
 
@@ -26,8 +26,8 @@ class Site:
     def __init__(
         self,
         path: Path,
-        cluster: Cluster,
-        console: Console,
+        cluster: RunningCluster,
+        console: Terminal,
         check_router_options: Callable[[Unit], None],
     ) -> None:
         self.directory = path
@@ -35,7 +35,7 @@ class Site:
         self.console = console
         self._check_router_options = check_router_options
         """Raises ConfigError if `coordctl router` would refuse the unit's options."""
-        self._connections: dict[str, Connection] = {}
+        self._connections: dict[str, SshConnection] = {}
         self._cleanup = ExitStack()
 
     def close(self) -> None:
@@ -55,11 +55,11 @@ class Site:
             self._check_router_options(unit)
         return deployment
 
-    def connect(self, host: Host, *, lock: bool = True) -> Connection:
+    def connect(self, host: Host, *, lock: bool = True) -> SshConnection:
         """`lock` keeps other commands from changing the host until this one ends."""
         if host.ssh not in self._connections:
             self.console.say(f"checking {host.name} ({host.ssh})", err=True)
-            connection = Connection(host, self.console.password_prompt())
+            connection = SshConnection(host, self.console.password_prompt())
             self._cleanup.callback(connection.close)
             self._connections[host.ssh] = connection
         if lock:

@@ -3,25 +3,30 @@
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from coord.config.diff import Action as ConfigAction
+from coord.config.diff import Action
 from coord.core.warnings import ReplicationCode
 from coord.deployment.layout import LAST_PRIMARY_FILE
 from coord.deployment.rollout.gate import NotHealthy
-from coord.deployment.rollout.interfaces import Cluster
+from coord.deployment.rollout.interfaces import RunningCluster
 from coord.deployment.rollout.last_primary import has_lineage
 from coord.deployment.rollout.stages import certificates, delays
 from coord.deployment.rollout.stages.nodes import deploy_nodes
 from coord.deployment.rollout.stages.passwords import NewPasswords
-from coord.deployment.rollout.stages.restarts import Restarts
+from coord.deployment.rollout.stages.restarts import AgentRestarts
 from coord.deployment.rollout.stages.tasks import Task, TaskRunner, finish
 
 
 class Rollout:
     def __init__(
-        self, runner: TaskRunner, cluster: Cluster, new_passwords: Iterable[str] = (), *, yes: bool
+        self,
+        runner: TaskRunner,
+        cluster: RunningCluster,
+        new_passwords: Iterable[str] = (),
+        *,
+        yes: bool,
     ) -> None:
         self._runner, self._gate, self._cluster = runner, runner.gate, cluster
-        self._restarts = Restarts(runner, cluster, yes=yes)
+        self._restarts = AgentRestarts(runner, cluster, yes=yes)
         self._passwords = NewPasswords(runner, self._restarts, new_passwords)
 
     def run(self, first_members: dict[str, str] | None = None) -> None:
@@ -37,7 +42,7 @@ class Rollout:
         if not self._gate.status:
             certificates.renew_node_certificates(runner)
         deploy_nodes(runner, self._cluster)
-        if any(one.action is ConfigAction.APPLY for one in self._cluster.compare_settings()):
+        if any(one.action is Action.APPLY for one in self._cluster.compare_settings()):
             self._cluster.apply_settings()
         for batch in self._batches():
             agents = [task for task in batch if task.step.unit.kind == "agent"]

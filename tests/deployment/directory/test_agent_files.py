@@ -17,7 +17,7 @@ from coord.deployment.editing.host_replacement import move_host
 from coord.deployment.editing.new_host import parse_host
 from coord.deployment.editing.recovery import describe_origin
 from coord.deployment.loading.directory import load
-from coord.deployment.planning.plan import Action, upgrade_action
+from coord.deployment.planning.plan import UnitAction, upgrade_action
 from coord.errors import ConfigError
 from tests.support.directories import coordctl, edit
 
@@ -118,7 +118,7 @@ def test_a_large_compiled_program_is_taken_unless_it_has_a_key_of_the_cluster(sh
     (program := shop / "services/app/app").write_bytes(content)
     edit(shop / APP, "python3 -m app", "/etc/coord-app/app")
     compiled, script, _ = map(upgrade_action, agents(shop, "app"))
-    assert (compiled, script) == (Action.RELOAD, Action.RESTART)
+    assert (compiled, script) == (UnitAction.RELOAD, UnitAction.RESTART)
     program.write_bytes(b"\x7fELF" + (shop / "certs/ca.key").read_bytes())
     with pytest.raises(ConfigError, match="contains the private key"):
         load(shop)

@@ -15,7 +15,7 @@ from coord.deployment.editing.new_cluster import create_cluster
 from coord.deployment.editing.recovery import describe_origin
 from coord.deployment.loading.directory import load
 from coord.deployment.package import Package
-from coord.deployment.planning.plan import Action, plan_host
+from coord.deployment.planning.plan import UnitAction, plan_host
 from coord.deployment.remote.survey import Survey
 from coord.errors import ConfigError
 from tests.support.directories import edit
@@ -88,7 +88,7 @@ def test_a_change_only_reloads_the_node(shop, file, old, new):
     facts["text"] = {one.path: one.content.decode() for one in node.files}
     edit(shop / file, old, new)
     plan = plan_host(load(shop).hosts[0], Survey(facts), Package("1", "digest", "", {}), "", 0)
-    assert [step.action for step in plan.steps] == [Action.RELOAD]
+    assert [step.action for step in plan.steps] == [UnitAction.RELOAD]
     assert "s3cret" not in str([*plan.describe("1"), plan])
 
 

@@ -16,7 +16,7 @@ from coord.deployment.editing.host_copy import address_replacer
 from coord.deployment.editing.host_removal import remove_host_files
 from coord.deployment.editing.new_host import parse_host
 from coord.deployment.loading.directory import load
-from coord.deployment.planning.plan import Action, _action_for
+from coord.deployment.planning.plan import UnitAction, _action_for
 from coord.deployment.remote.survey import Survey
 from coord.errors import ConfigError
 from tests.support.directories import coordctl, edit
@@ -247,7 +247,7 @@ def test_refusals(shop, arguments, message):
 
 
 @pytest.mark.parametrize(
-    ("option", "action"), [("", Action.NONE), (" --no-discover", Action.RESTART)]
+    ("option", "action"), [("", UnitAction.NONE), (" --no-discover", UnitAction.RESTART)]
 )
 def test_a_router_that_learns_of_the_node_is_not_restarted(shop, option, action):
     edit(shop / "services/pg/hosts/n1/router.env", " --id", f"{option} --id")

@@ -17,14 +17,14 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from psycopg.conninfo import conninfo_to_dict
 
 import coord
-from coord.deployment.databases.driver_settings import Target, postgres_url
+from coord.deployment.databases.driver_settings import DriverTarget, postgres_url
 from coord.deployment.editing.new_service import add_service
 from coord.deployment.editing.service_texts import NewService
 from coord.deployment.loading.directory import load
 from coord.deployment.loading.systemd_files import read_environment
 from coord.deployment.package import Package
-from coord.deployment.planning.plan import Action, plan_host
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.planning.plan import UnitAction, plan_host
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.remote.survey import Survey, take_survey
 from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.stages.tasks import TaskRunner
@@ -180,7 +180,7 @@ def machine(shop, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     with (
         closing(Hosts(tmp_path, ["127.0.0.1"])) as hosts,
-        closing(Connection(load(shop.directory).hosts[0], None)) as connection,
+        closing(SshConnection(load(shop.directory).hosts[0], None)) as connection,
     ):
         python = hosts.path("n1", "/opt/coord/bin/python")
         python.parent.mkdir(parents=True)
@@ -348,7 +348,7 @@ def test_a_program_gets_its_own_router_first_and_follows_the_password(shop):
 
 @pytest.mark.parametrize("second", [("fd00::2", 5432), ("b", 5433)])
 def test_addresses_that_django_would_misread_are_only_in_the_query(second):
-    url = postgres_url(Target("orders", [("a", 5432), second], None, True, False, ""))
+    url = postgres_url(DriverTarget("orders", [("a", 5432), second], None, True, False, ""))
     assert urlsplit(url).netloc == "orders@"
     login = conninfo_to_dict(url)
     assert (login["host"], login["port"]) == (f"a,{second[0]}", f"5432,{second[1]}")
@@ -397,9 +397,9 @@ def rollout_of(shop, *written, running=True):
         for step in plan.steps:
             step.running, step.enable = running, False
             step.write = [file for file in step.write if file.path.endswith(written)]
-            step.action = Action.RESTART if step.unit.group == "web" else Action.RELOAD
+            step.action = UnitAction.RESTART if step.unit.group == "web" else UnitAction.RELOAD
             if step.unit.kind != "agent":
-                step.action = Action.NONE
+                step.action = UnitAction.NONE
         hosts.append(HostChanges(None, plan, PACKAGE, {}))
     return Rollout(TaskRunner(None, hosts, None), None, yes=True)
 

@@ -12,7 +12,7 @@ import pytest
 
 from coord.deployment.loading.directory import load
 from coord.deployment.package import Package
-from coord.deployment.planning.plan import Action, plan_host
+from coord.deployment.planning.plan import UnitAction, plan_host
 from coord.deployment.remote.survey import Survey
 from tests.support.directories import coordctl, edit
 
@@ -74,12 +74,17 @@ def actions(shop, facts):
     ("file", "old", "new", "expected"),
     [
         ("cluster.toml", "[storage]", "[storage]", {}),
-        ("cluster.toml", 'role = "admin"', 'role = "admin" # x', {NODE: Action.RELOAD}),
-        ("cluster.toml", "[storage]", "[storage]\nsnapshot_every = 7000", {NODE: Action.RESTART}),
-        ("cluster.toml", "10.0.0.2:7001", "10.0.0.2:7002", {NODE: Action.RESTART}),
-        ("services/db/agent.toml", "=256", "=512", {AGENT: Action.RECONFIGURE}),
-        ("services/db/hosts/n1/router.env", ":6432", ":6433", {ROUTER: Action.RESTART}),
-        ("services/db/hosts/n1/read-router.env", ":6434", ":6433", {READER: Action.RESTART}),
+        ("cluster.toml", 'role = "admin"', 'role = "admin" # x', {NODE: UnitAction.RELOAD}),
+        (
+            "cluster.toml",
+            "[storage]",
+            "[storage]\nsnapshot_every = 7000",
+            {NODE: UnitAction.RESTART},
+        ),
+        ("cluster.toml", "10.0.0.2:7001", "10.0.0.2:7002", {NODE: UnitAction.RESTART}),
+        ("services/db/agent.toml", "=256", "=512", {AGENT: UnitAction.RECONFIGURE}),
+        ("services/db/hosts/n1/router.env", ":6432", ":6433", {ROUTER: UnitAction.RESTART}),
+        ("services/db/hosts/n1/read-router.env", ":6434", ":6433", {READER: UnitAction.RESTART}),
     ],
 )
 def test_a_change_gets_the_least_that_puts_it_into_effect(shop, facts, file, old, new, expected):
@@ -110,9 +115,9 @@ def test_an_upgrade_restarts_only_the_node_and_reloads_unknown_agents_too(shop, 
     facts["host"]["package"] = "older postgres"
     facts["active"][other := "coord-agent@other.service"] = "active"
     assert actions(shop, facts) == {
-        NODE: Action.RESTART,
-        AGENT: Action.RELOAD,
-        other: Action.RELOAD,
+        NODE: UnitAction.RESTART,
+        AGENT: UnitAction.RELOAD,
+        other: UnitAction.RELOAD,
     }
 
 
@@ -126,12 +131,12 @@ def test_an_untested_distribution_is_named_but_not_refused(shop, facts, system):
 
 def test_an_interrupted_restart_is_made_up_for(shop, facts):
     facts["pending"][AGENT] = "RESTART"
-    assert actions(shop, facts) == {AGENT: Action.RESTART}
+    assert actions(shop, facts) == {AGENT: UnitAction.RESTART}
 
 
 def test_a_drop_in_that_the_directory_has_lost_is_removed(shop, facts):
     facts["written"][AGENT] = f"{DROP_IN}\n/etc/coord/agents/db.toml"
-    assert actions(shop, facts) == {AGENT: Action.RESTART}
+    assert actions(shop, facts) == {AGENT: UnitAction.RESTART}
     assert plan(shop, facts).steps[1].remove == [DROP_IN]
 
 
@@ -254,7 +259,9 @@ def test_a_new_python_gets_the_library_of_an_adopted_database(shop, facts):
     assert plan(shop, facts).install == "digest mariadb postgres"
 
 
-@pytest.mark.parametrize(("new", "action"), [("", Action.NONE), (",x:7101", Action.RESTART)])
+@pytest.mark.parametrize(
+    ("new", "action"), [("", UnitAction.NONE), (",x:7101", UnitAction.RESTART)]
+)
 def test_a_router_restarts_for_a_new_endpoint_but_not_for_one_less(shop, facts, new, action):
     edit(shop / "services/db/hosts/n1/router.env", ",10.0.0.3:7101", new)
     assert actions(shop, facts) == {ROUTER: action}
@@ -262,7 +269,7 @@ def test_a_router_restarts_for_a_new_endpoint_but_not_for_one_less(shop, facts, 
 
 def test_an_agent_restarts_for_a_new_identity_but_not_for_a_renewed_certificate(shop, facts):
     coordctl(shop, "certs renew db@n1")
-    assert actions(shop, facts)[AGENT] == Action.RELOAD
+    assert actions(shop, facts)[AGENT] == UnitAction.RELOAD
     edit(shop / "cluster.toml", '"db@n1"', '"db@n1@2"')
     coordctl(shop, "certs issue db@n1@2 --client")
-    assert actions(shop, facts)[AGENT] == Action.RESTART
+    assert actions(shop, facts)[AGENT] == UnitAction.RESTART

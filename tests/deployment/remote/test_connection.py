@@ -12,7 +12,7 @@ import pytest
 
 from coord.deployment.model import Host
 from coord.deployment.remote import ssh
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from tests.support.directories import BIN, coordctl
 from tests.support.ssh_hosts import Hosts
 from tools.polling import wait_for
@@ -32,7 +32,7 @@ class Machine:
         self.hosts, self.stack = hosts, stack
 
     def connect(self):
-        return self.stack.enter_context(closing(Connection(Host("n1", "127.0.0.1", ()), None)))
+        return self.stack.enter_context(closing(SshConnection(Host("n1", "127.0.0.1", ()), None)))
 
     def has(self, name):
         return self.hosts.path("n1", f"/run/{name}").exists()

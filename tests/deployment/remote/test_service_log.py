@@ -8,7 +8,7 @@ import pytest
 from coord.cli.commands.logs import _Printer
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.remote import logins
-from coord.deployment.remote.service_log import Entry, HostLog, in_order
+from coord.deployment.remote.service_log import HostLog, ServiceLogEntry, in_order
 from coord.deployment.remote.ssh import NeedsPassword
 
 HOST = Host("n1", "n1", ())
@@ -45,13 +45,17 @@ def test_every_form_of_a_message_becomes_text():
 
 
 def test_a_message_cannot_pass_for_another_hosts_or_steer_the_terminal(capsys):
-    _Printer(["n1"], as_json=False).print([Entry(0, "n1", "", "", "a\x1b[2J\rb\u202e\nn2 | c\n")])
+    _Printer(["n1"], as_json=False).print(
+        [ServiceLogEntry(0, "n1", "", "", "a\x1b[2J\rb\u202e\nn2 | c\n")]
+    )
     lines = [line[24:] for line in capsys.readouterr().out.splitlines()]
     assert lines == ["n1 | a?[2J b?", "n1 | n2 | c"]
 
 
 def test_a_hosts_entries_keep_their_order_when_its_clock_goes_back():
-    n1, n2 = ([Entry(time, "", "", "", "") for time in some] for some in ((1, 5, 2), (3, 6)))
+    n1, n2 = (
+        [ServiceLogEntry(time, "", "", "", "") for time in some] for some in ((1, 5, 2), (3, 6))
+    )
     assert [entry.time_us for entry in in_order([n1, n2])] == [1, 3, 5, 2, 6]
 
 
@@ -78,8 +82,8 @@ def test_the_password_for_sudo_is_typed_once(monkeypatch):
             pass
         return SimpleNamespace(is_open=False, close=lambda: None)
 
-    monkeypatch.setattr(logins, "Connection", connect)
-    hosts = logins.Logins(lambda _: typed.pop())
+    monkeypatch.setattr(logins, "SshConnection", connect)
+    hosts = logins.SshLogins(lambda _: typed.pop())
     hosts.connect(HOST)
     hosts.connect(HOST)
     assert typed == []

@@ -9,7 +9,7 @@ import pytest
 from coord.config import load
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.restore.record import last_restore
 from coord.deployment.rollout import gate
 from tests.support.directories import coordctl, edit, tolerate_delays
@@ -91,7 +91,7 @@ def test_refusals_change_nothing(site):
 def test_an_interrupted_restore_is_continued(site, monkeypatch, steps):
     site.replace("n2", "n3")
     breaks = steps.split(", ")
-    call, calls, ids = Connection.call, [], set()
+    call, calls, ids = SshConnection.call, [], set()
 
     def call_and_break(connection, *arguments, **options):
         output = call(connection, *arguments, **options)
@@ -100,7 +100,7 @@ def test_an_interrupted_restore_is_continued(site, monkeypatch, steps):
             raise HostError(f"broken after {breaks.pop(0)}")
         return output
 
-    monkeypatch.setattr(Connection, "call", call_and_break)
+    monkeypatch.setattr(SshConnection, "call", call_and_break)
     wait_for(lambda: "broken after" in site.run(RESTORE, 1))
     while breaks:
         assert "broken after" in site.run(RESTORE, 1)

@@ -12,9 +12,9 @@ from coord.deployment.loading.directory import load as load_directory
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.remote.survey import Survey
 from coord.deployment.restore import session
-from coord.deployment.restore.findings import Findings
-from coord.deployment.restore.record import Record, rename_cluster, restored_id
-from coord.deployment.restore.sources import Source
+from coord.deployment.restore.findings import RestoreFindings
+from coord.deployment.restore.record import RestoreRecord, rename_cluster, restored_id
+from coord.deployment.restore.sources import StateSource
 from tests.support.directories import coordctl
 
 FIVE = {"n1", "n2", "n3", "n4", "n5"}
@@ -27,11 +27,11 @@ def source(name, term=2, index=10, **settings):
         state.settings, **{"cluster_id": "shop", "cluster_uid": "a"} | settings
     )
     state.applied = index
-    return Source(name, b"", state, term)
+    return StateSource(name, b"", state, term)
 
 
 def left(*sources, hosts=FIVE, **more):
-    return Findings(hosts, old_nodes=FIVE, sources=list(sources), **more)
+    return RestoreFindings(hosts, old_nodes=FIVE, sources=list(sources), **more)
 
 
 def refusal(findings, given=None, cluster_id="shop"):
@@ -99,7 +99,7 @@ def test_agents_get_the_new_id_only_if_theirs_is_no_ancestor(tmp_path):
 def test_deploy_starts_no_node_of_an_unfinished_restore(tmp_path):
     coordctl(tmp_path, "init shop 127.0.0.1 127.0.0.2 127.0.0.3")
     directory = tmp_path / "shop"
-    Record("old", load(directory / "cluster.toml").cluster.id, 7, "chosen").save(directory)
+    RestoreRecord("old", load(directory / "cluster.toml").cluster.id, 7, "chosen").save(directory)
     assert "a restore has not finished" in coordctl(directory, "deploy", 2)
 
 
@@ -123,7 +123,7 @@ def test_a_lost_host_that_asks_for_a_password_answers(site, tmp_path, monkeypatc
 @pytest.mark.slow
 def test_a_written_restore_takes_no_other_backup_or_lost_host(site, monkeypatch):
     config = load(site.directory / "cluster.toml")
-    Record("old", config.cluster.id, 7, "written").save(site.directory)
+    RestoreRecord("old", config.cluster.id, 7, "written").save(site.directory)
     monkeypatch.setattr(session.Restore, "_survey", lambda _: [])
     monkeypatch.setattr(session.Restore, "_saved", lambda _: [source("chosen")])
 

@@ -1,7 +1,7 @@
 """What a host has on record while `coordctl deploy` changes it."""
 
 from coord.deployment.model import File, Host, Unit
-from coord.deployment.planning.plan import Action, HostPlan, Step
+from coord.deployment.planning.plan import HostPlan, UnitAction, UnitStep
 from coord.deployment.rollout.changes import HostChanges
 
 
@@ -18,7 +18,7 @@ class Records(dict):
 def test_a_router_leaves_nothing_pending_for_the_agent_whose_files_it_shares():
     shared = File("/etc/coord-db/ca.crt", b"")
     units = (Unit("agent", "db", (shared,)), Unit("router", "db", (shared,)))
-    steps = [Step(unit, False, Action.NONE, [], write=[shared]) for unit in units]
+    steps = [UnitStep(unit, False, UnitAction.NONE, [], write=[shared]) for unit in units]
     records = Records()
     host = HostChanges(records, HostPlan(Host("n1", "n1", units), steps=steps), None, {})
     for step in steps:
@@ -30,7 +30,7 @@ def test_a_router_leaves_nothing_pending_for_the_agent_whose_files_it_shares():
 
 def test_systemd_reads_a_drop_in_that_needs_no_restart():
     file = File("/etc/systemd/system/coord-router@db.service.d/coord-node-ports.conf", b"")
-    step, records = Step(Unit("router", "db", (file,)), True, Action.NONE, []), Records()
+    step, records = UnitStep(Unit("router", "db", (file,)), True, UnitAction.NONE, []), Records()
     step.write = [file]
     HostChanges(records, HostPlan(Host("n1", "n1", ()), steps=[step]), None, {}).apply(step)
     assert records["commands"] == ["systemctl daemon-reload"]

@@ -23,7 +23,7 @@ from coord.deployment import package
 from coord.deployment.editing.service_removal import without_tables
 from coord.deployment.loading import directory
 from coord.deployment.remote import timing
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.rollout import session
 from coord.deployment.rollout.stages import delays
 from tests.support import pki
@@ -195,9 +195,9 @@ def test_a_directory_without_the_dashboards_token_gets_one_that_the_nodes_accept
 
 def test_only_a_connection_that_asks_for_the_lock_needs_it(site):
     host = directory.load(site.directory).hosts[0]
-    with closing(Connection(host, None)) as first:
+    with closing(SshConnection(host, None)) as first:
         first.lock()
-        with closing(Connection(host, None)) as second:
+        with closing(SshConnection(host, None)) as second:
             content, copy = bytes(6 << 20), io.BytesIO()  # More than the pipes and one reply hold.
             command = ["sh", "-c", "cat; echo notice >&2"]
             assert second.stream("copy", command, io.BytesIO(content), copy) == "notice\n"

@@ -10,7 +10,7 @@ import pytest
 from coord.config import load
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.rollout import gate, session
 from tests.support.directories import coordctl, edit, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
@@ -93,7 +93,7 @@ def test_a_running_host_hands_over_and_leaves_despite_interruptions(site, monkey
     site.run(f"remove-host {name}", 1)
     assert (site.directory / "cluster.toml").read_text() == before
     assert site.run("role job") == name
-    breaks, call = [f"stop {AGENT}", "stop coordd", "uninstall", "place"], Connection.call
+    breaks, call = [f"stop {AGENT}", "stop coordd", "uninstall", "place"], SshConnection.call
 
     def call_and_break(connection, *arguments, **options):
         output = call(connection, *arguments, **options)
@@ -101,7 +101,7 @@ def test_a_running_host_hands_over_and_leaves_despite_interruptions(site, monkey
             raise HostError(f"broken after {breaks.pop(0)}")
         return output
 
-    monkeypatch.setattr(Connection, "call", call_and_break)
+    monkeypatch.setattr(SshConnection, "call", call_and_break)
     while breaks:
         assert "broken after" in site.run(f"remove-host {name} --yes", 1)
     assert f"Removed {name}" in site.run(f"remove-host {name} --yes")
@@ -181,7 +181,7 @@ def test_a_new_machine_that_was_deployed_as_the_old_one_is_replaced(site, monkey
         site.run("deploy --timeout 10s", 1)
     assert "next: coordctl replace-host n3" in site.run("deploy", 1)
     breaks = ["run systemctl stop", "run sh -c", "place", "run systemctl restart"]
-    call = Connection.call
+    call = SshConnection.call
 
     def call_and_break(connection, *arguments, **options):
         output = call(connection, *arguments, **options)
@@ -189,7 +189,7 @@ def test_a_new_machine_that_was_deployed_as_the_old_one_is_replaced(site, monkey
             raise HostError(f"broken after {breaks.pop(0)}")
         return output
 
-    monkeypatch.setattr(Connection, "call", call_and_break)
+    monkeypatch.setattr(SshConnection, "call", call_and_break)
     while breaks:
         assert site.run("replace-host n3", 1).endswith("next: coordctl replace-host n3")
     site.run("replace-host n3")

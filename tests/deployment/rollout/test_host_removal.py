@@ -16,7 +16,7 @@ from coord.deployment.directory.edits import all_or_nothing
 from coord.deployment.editing.host_removal import data_folders, remove_host_files
 from coord.deployment.editing.service_removal import remove_service
 from coord.deployment.loading.directory import load
-from coord.deployment.planning.plan import Action, HostPlan, Step
+from coord.deployment.planning.plan import HostPlan, UnitAction, UnitStep
 from coord.deployment.remote.survey import Survey
 from coord.deployment.rollout import lost_hosts
 from coord.deployment.rollout.agents_password import lock_out
@@ -146,15 +146,15 @@ def test_deploy_names_the_rules_that_no_host_uses(shop):
 @pytest.mark.parametrize(
     ("address", "running", "action", "expected"),
     [
-        ("10.0.0.3:3306", True, Action.NONE, ""),
-        ("10.0.0.9:3306", True, Action.RESTART, ""),
-        ("10.0.0.9:3306", True, Action.NONE, "is at 10.0.0.9, not at 10.0.0.3"),
-        ("10.0.0.3:3306", False, Action.NONE, "does not run here"),
+        ("10.0.0.3:3306", True, UnitAction.NONE, ""),
+        ("10.0.0.9:3306", True, UnitAction.RESTART, ""),
+        ("10.0.0.9:3306", True, UnitAction.NONE, "is at 10.0.0.9, not at 10.0.0.3"),
+        ("10.0.0.3:3306", False, UnitAction.NONE, "does not run here"),
     ],
 )
 def test_deploy_reports_a_member_on_another_machine(template, address, running, action, expected):
     host = load(template).hosts[2]
-    plan = HostPlan(host, steps=[Step(one, running, action, [], action) for one in host.units])
+    plan = HostPlan(host, steps=[UnitStep(one, running, action, [], action) for one in host.units])
     gate = gate_with({"id": "n3", "state": "live", "address": address})
     notes = list(misplaced_members(plan, gate))
     assert [expected in note for note in notes] == [True] * bool(expected)

@@ -6,7 +6,7 @@ import pytest
 
 from coord.deployment.editing import recovery
 from coord.deployment.model import Host, Unit
-from coord.deployment.planning.plan import Action, HostPlan, Step
+from coord.deployment.planning.plan import HostPlan, UnitAction, UnitStep
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.rollout.changes import HostChanges
 from tests.support.directories import coordctl
@@ -38,7 +38,7 @@ def shop(tmp_path):
 
 @pytest.mark.parametrize(("word", "method"), [("reload", "apply"), ("restart", "restart")])
 def test_the_error_is_about_the_operation_that_was_cut_off(word, method):
-    step = Step(Unit("agent", "db", ()), True, Action.NONE, [], action=Action.RELOAD)
+    step = UnitStep(Unit("agent", "db", ()), True, UnitAction.NONE, [], action=UnitAction.RELOAD)
     host = HostChanges(Breaking(word), HostPlan(Host("n1", "n1", ()), steps=[step]), None, {})
     with pytest.raises(HostError, match="may have begun"):
         getattr(host, method)(step)

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.rollout import host_addition
 from tests.support.growing_site import growing_site
 from tools.polling import wait_for
@@ -43,7 +43,7 @@ def test_one_host_becomes_three_despite_interruptions(site, tmp_path, monkeypatc
         patch.setattr(host_addition._Run, "_register", register_and_interrupt)
         assert f"coordctl {line}" in site.run(line, 1)
     assert site.files() == before
-    breaks, call = ["place", "run systemctl restart -- coordd"], Connection.call
+    breaks, call = ["place", "run systemctl restart -- coordd"], SshConnection.call
 
     def call_and_break(connection, *arguments, **options):
         output = call(connection, *arguments, **options)
@@ -51,7 +51,7 @@ def test_one_host_becomes_three_despite_interruptions(site, tmp_path, monkeypatc
             raise HostError(f"broken after {breaks.pop(0)}")
         return output
 
-    monkeypatch.setattr(Connection, "call", call_and_break)
+    monkeypatch.setattr(SshConnection, "call", call_and_break)
     while breaks:
         assert site.run(line, 1).endswith(f"next: coordctl {line}")
     assert "Added n2" in site.run(line)

@@ -12,7 +12,7 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.site import CliConsole
 from coord.deployment.loading.directory import load
 from coord.deployment.model import File, Host, Unit
-from coord.deployment.planning.plan import Action, HostPlan, Step
+from coord.deployment.planning.plan import HostPlan, UnitAction, UnitStep
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.rollout import agents_password, databases, gate, password_changes, steps
 from coord.deployment.rollout.changes import HostChanges
@@ -157,9 +157,11 @@ class Programs:
         for group in ("api", "web"):
             file = File(f"/etc/coord-{group}/databases/{self.file}", b"new")
             unit = Unit("agent", group, (file,), group, name, idle_standbys=idle_standbys)
-            step = Step(unit, True, Action.NONE, [(group, name)], Action.RESTART, [file])
+            step = UnitStep(
+                unit, True, UnitAction.NONE, [(group, name)], UnitAction.RESTART, [file]
+            )
             if resumed:
-                step.pending, step.write, step.unfinished = Action.RESTART, [], {file.path}
+                step.pending, step.write, step.unfinished = UnitAction.RESTART, [], {file.path}
             plan.steps.append(step)
         connection = SimpleNamespace(call=call, try_call=lambda *_: (0, ""), is_open=True)
         return HostChanges(connection, plan, None, {})

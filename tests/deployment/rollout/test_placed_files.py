@@ -9,7 +9,7 @@ import pytest
 from coord.deployment.model import File, Host, Unit
 from coord.deployment.package import Package
 from coord.deployment.planning.plan import plan_host
-from coord.deployment.remote.ssh import Connection, HostError
+from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.remote.survey import take_survey
 from coord.deployment.rollout.changes import HostChanges
 from tests.support.ssh_hosts import Hosts
@@ -60,7 +60,7 @@ def machine(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     with (
         closing(Hosts(tmp_path, ["127.0.0.1"])) as hosts,
-        closing(Connection(Host("n1", "127.0.0.1", ()), None)) as connection,
+        closing(SshConnection(Host("n1", "127.0.0.1", ()), None)) as connection,
     ):
         hosts.run("n1", "install", "-D", "/bin/true", "/opt/coord/bin/coord-agent")
         yield Machine(hosts, connection)

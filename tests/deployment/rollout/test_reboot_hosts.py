@@ -11,7 +11,7 @@ import pytest
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
 from coord.deployment.model import Host
-from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.ssh import SshConnection
 from coord.deployment.rollout import reboot
 from tests.support.directories import BIN, coordctl, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate
@@ -78,7 +78,7 @@ def test_all_hosts_reboot_with_one_switchover_and_a_drain_stays(site):
     site.run(f"member drain job {drained} --reason disk")
     assert "switch job over" in site.run("reboot --dry-run")
     assert "Nothing was done" in site.run("reboot", 1)
-    deployment = Connection(Host("n3", ADDRESSES[2], ()), None)
+    deployment = SshConnection(Host("n3", ADDRESSES[2], ()), None)
     try:
         deployment.lock()
         assert "another coordctl deploy" in site.run("reboot n1 --yes", 1)

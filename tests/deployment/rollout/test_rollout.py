@@ -11,7 +11,7 @@ import pytest
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.cli.site import CliConsole
 from coord.deployment.model import File, Host, Unit
-from coord.deployment.planning.plan import Action, HostPlan, Step
+from coord.deployment.planning.plan import HostPlan, UnitAction, UnitStep
 from coord.deployment.rollout import gate, steps
 from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.stages.tasks import TaskRunner
@@ -49,7 +49,7 @@ class Site:
                     self.members[name].health = types_pb2.HEALTH_FAILED
 
         unit = Unit("agent", "job", (FILE,), group="job", member=name)
-        step = Step(unit, True, Action.NONE, [("job", name)], action, [FILE])
+        step = UnitStep(unit, True, UnitAction.NONE, [("job", name)], action, [FILE])
         connection = SimpleNamespace(call=call, try_call=lambda *_: (0, ""), is_open=True)
         return HostChanges(connection, HostPlan(Host(name, name, (unit,)), steps=[step]), None, {})
 
@@ -107,14 +107,14 @@ def site(monkeypatch):
 def test_a_bad_change_stops_although_the_cluster_did_not_answer_at_the_start(site):
     site.breaks_at = "reload"
     with pytest.raises(gate.NotHealthy, match="job/b is unhealthy"):
-        site.deploy(Action.RELOAD)
+        site.deploy(UnitAction.RELOAD)
     assert site.calls == ["b write", "b reload"]
 
 
 def test_files_that_come_with_a_drop_in_are_not_reloaded_and_reach_one_host_at_a_time(site):
     site.breaks_at = "restart"
     with pytest.raises(gate.NotHealthy, match="job/b is unhealthy"):
-        site.deploy(Action.RESTART)
+        site.deploy(UnitAction.RESTART)
     assert site.calls == ["b write", "b restart"]
 
 
@@ -123,7 +123,7 @@ def test_a_paused_groups_failing_primary_is_not_restarted_without_consent(site, 
     site.group.pause.reason = "maintenance"
     site.members["a"].health = types_pb2.HEALTH_FAILED
     with pytest.raises(click.exceptions.Exit):
-        site.deploy(Action.RESTART)
+        site.deploy(UnitAction.RESTART)
     assert site.calls == []
 
 
@@ -131,9 +131,9 @@ def test_a_vacant_slot_stops_a_deployment_unless_the_group_is_paused(site):
     site.group.slots[0].owner = ""
     del site.members["a"].slots[:]
     with pytest.raises(gate.NotHealthy, match="no primary serves"):
-        site.deploy(Action.RELOAD)
+        site.deploy(UnitAction.RELOAD)
     site.group.pause.reason = "maintenance"
-    site.deploy(Action.RELOAD)
+    site.deploy(UnitAction.RELOAD)
 
 
 def test_the_gate_waits_until_a_primary_is_known_after_an_outage(site, monkeypatch):
@@ -173,7 +173,7 @@ def test_an_observer_that_is_down_does_not_prevent_the_restart_of_a_voter(site):
 
 
 def test_programs_with_an_sdk_restart_as_standbys(sdk_site):
-    sdk_site.deploy(Action.RESTART)
+    sdk_site.deploy(UnitAction.RESTART)
     assert sdk_site.calls == ["b restart", "c restart", "b promote", "a restart"]
 
 
@@ -181,7 +181,7 @@ def test_programs_with_an_sdk_restart_as_standbys(sdk_site):
 def test_a_broken_program_is_taken_back_although_its_session_is_live(sdk_site, fault):
     sdk_site.breaks_at = fault
     with pytest.raises(gate.NotHealthy, match="previous files are back"):
-        sdk_site.deploy(Action.RESTART)
+        sdk_site.deploy(UnitAction.RESTART)
     assert not sdk_site.new
     assert "a restart" not in sdk_site.calls
     assert ("b promote" in sdk_site.calls) == (fault == "work")
@@ -189,7 +189,7 @@ def test_a_broken_program_is_taken_back_although_its_session_is_live(sdk_site, f
 
 def test_programs_that_keep_ending_can_be_repaired(sdk_site):
     sdk_site.exits = dict.fromkeys("abc", 3)
-    sdk_site.deploy(Action.RESTART)
+    sdk_site.deploy(UnitAction.RESTART)
     assert sdk_site.new == set("abc")
 
 
@@ -197,23 +197,23 @@ def test_a_program_whose_standbys_are_drained_restarts_only_with_consent(sdk_sit
     monkeypatch.setattr(click, "confirm", lambda *_, **__: False)
     sdk_site.members["b"].drained = sdk_site.members["c"].drained = "maintenance"
     with pytest.raises(click.exceptions.Exit):
-        sdk_site.deploy(Action.RESTART)
+        sdk_site.deploy(UnitAction.RESTART)
     assert sdk_site.new == set("bc")
 
 
 def test_a_restart_that_an_interrupted_run_has_begun_is_waited_for(site):
     restart = site.group.appointments.add(act="restart", begun=True)
     with pytest.raises(gate.NotHealthy, match="still being restarted"):
-        site.deploy(Action.RECONFIGURE)
+        site.deploy(UnitAction.RECONFIGURE)
     restart.begun = False
-    site.deploy(Action.RECONFIGURE)
+    site.deploy(UnitAction.RECONFIGURE)
 
 
 def test_in_failsafe_mode_a_primary_restarts_only_if_a_member_has_registered(sdk_site):
     sdk_site.group.spec.failsafe.seconds = 600
     with pytest.raises(gate.NotHealthy, match="none would become primary"):
-        sdk_site.deploy(Action.RESTART)
+        sdk_site.deploy(UnitAction.RESTART)
     assert "a restart" not in sdk_site.calls
     sdk_site.group.failsafe.successors.add(member="b", state="reachable")
-    sdk_site.deploy(Action.RESTART)
+    sdk_site.deploy(UnitAction.RESTART)
     assert "a restart" in sdk_site.calls

@@ -4,7 +4,7 @@ import subprocess
 import sys
 from types import SimpleNamespace
 
-from coord.deployment.remote.database import Database
+from coord.deployment.remote.database import RemoteDatabase
 from coord.deployment.remote.ssh import HostError
 
 
@@ -29,4 +29,4 @@ def service_database(host, name):
         data=str(host.data),
         address=host.address,
     )
-    return Database(SimpleNamespace(stream=stream), agent, name)
+    return RemoteDatabase(SimpleNamespace(stream=stream), agent, name)

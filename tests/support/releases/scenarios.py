@@ -10,7 +10,7 @@ import grpc
 
 import coord.sync
 from coord.api.v1 import admin_pb2, admin_pb2_grpc
-from coord.deployment.databases.driver_settings import Target, postgres_url
+from coord.deployment.databases.driver_settings import DriverTarget, postgres_url
 from tests.support import pki
 from tests.support.client.programs import Programs
 from tools.polling import TIMEOUT_S, wait_for
@@ -135,7 +135,9 @@ def django(host, name):
 @runs("django-0.py", "django-1.py")
 def django_settings(host, name):
     """The end of a project's settings, with the URL that `deploy` gives a service."""
-    url = postgres_url(Target("orders", [("n1", 6432), ("n2", 6432)], None, True, False, "ca.crt"))
+    url = postgres_url(
+        DriverTarget("orders", [("n1", 6432), ("n2", 6432)], None, True, False, "ca.crt")
+    )
     host.write("secret-key", "test\n")
     host.write("settings.py", f"from pathlib import Path\nBASE_DIR = Path()\n{host.read(name)}")
     script = (

@@ -17,7 +17,7 @@ from coord.errors import Unavailable
 from tools.bench.availability.databases import Database, MariaDb, Postgres
 from tools.bench.availability.deployment import (
     DriverSettings,
-    Target,
+    DriverTarget,
     connection_settings,
     driver_settings,
     load,
@@ -237,7 +237,7 @@ def _prepare(database: type[Database], hosts: Sequence[Host], folder: Path, port
         host.write(CERT, cert.read_bytes(), USER)
         host.write(KEY, key.read_bytes(), USER)
     listed = [(address, port) for address in addresses]
-    target = Target(GROUP, listed, virtual=None, routed=True, pooled=False, ca=str(ca))
+    target = DriverTarget(GROUP, listed, virtual=None, routed=True, pooled=False, ca=str(ca))
     return database(driver_settings(database.kind, target), patroni.PASSWORD)
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from coord.deployment.model import Host
-from coord.deployment.remote.ssh import Connection
+from coord.deployment.remote.ssh import SshConnection
 from coord.deployment.remote.survey import ask
 
 FILES_PER_FOLDER, FILE_BYTES = 20, 2_000
@@ -30,7 +30,7 @@ def measure(folder: Path, files: int) -> float:
     paths = [f"/var/lib/service/{n // FILES_PER_FOLDER}/{n}.py" for n in range(files)]
     with (
         patch.dict(os.environ, PATH=f"{folder}:{os.environ['PATH']}"),
-        closing(Connection(Host("n1", "n1.invalid", ()), None)) as connection,
+        closing(SshConnection(Host("n1", "n1.invalid", ()), None)) as connection,
     ):
         for _ in ("the first deployment", "an update"):
             started_s = time.monotonic()

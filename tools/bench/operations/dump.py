@@ -10,7 +10,7 @@ import pymysql
 
 from coord.errors import Unavailable
 from coord.sqldump.dump import dump
-from coord.sqldump.session import Session
+from coord.sqldump.session import SqlSession
 from tools.bench.process_stats import cpu_ms
 from tools.polling import wait_for
 
@@ -29,9 +29,9 @@ def measure(folder: Path, tables: int) -> float:
     options = ("--no-defaults", f"--datadir={folder}/data", f"--user={user}", *WITHOUT_SYNCS)
     subprocess.run(("mariadb-install-db", *options), check=True, capture_output=True)
 
-    def connect() -> Session | None:
+    def connect() -> SqlSession | None:
         with suppress(pymysql.OperationalError):
-            return Session(login, "")
+            return SqlSession(login, "")
         return None
 
     login = {"unix_socket": str(socket), "user": user}

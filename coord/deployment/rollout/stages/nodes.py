@@ -3,13 +3,13 @@
 from collections.abc import Iterator
 
 from coord.deployment.rollout.gate import NotHealthy
-from coord.deployment.rollout.interfaces import Cluster
+from coord.deployment.rollout.interfaces import RunningCluster
 from coord.deployment.rollout.stages import delays
 from coord.deployment.rollout.stages.tasks import Task, TaskRunner, finish
 from coord.system.clock import monotonic_s
 
 
-def deploy_nodes(runner: TaskRunner, cluster: Cluster) -> None:
+def deploy_nodes(runner: TaskRunner, cluster: RunningCluster) -> None:
     """A cluster without a majority is checked only when all of its nodes have had their turn.
     A node with a problem comes first, so that a change that broke it reaches no other."""
     gate, unchecked = runner.gate, []
@@ -36,7 +36,7 @@ def deploy_nodes(runner: TaskRunner, cluster: Cluster) -> None:
     finish(unchecked)
 
 
-def _restart_node(runner: TaskRunner, cluster: Cluster, task: Task) -> None:
+def _restart_node(runner: TaskRunner, cluster: RunningCluster, task: Task) -> None:
     gate, name = runner.gate, task.step.unit.instance
 
     def wait_until_spare() -> bool:

@@ -3,30 +3,30 @@
 from collections.abc import Iterable
 
 from coord.deployment.layout import APP_PASSWORD, LOCAL, ServicePaths
-from coord.deployment.planning.plan import Step
+from coord.deployment.planning.plan import UnitStep
 from coord.deployment.rollout.stages import delays
-from coord.deployment.rollout.stages.restarts import Restarts
+from coord.deployment.rollout.stages.restarts import AgentRestarts
 from coord.deployment.rollout.stages.tasks import Task, TaskRunner, finish, on_all_hosts
 from coord.errors import CoordError
 
 
 class NewPasswords:
-    def __init__(self, runner: TaskRunner, restarts: Restarts, earlier: Iterable[str]) -> None:
+    def __init__(self, runner: TaskRunner, restarts: AgentRestarts, earlier: Iterable[str]) -> None:
         """`earlier` are databases whose hosts may have got their password in an earlier run."""
         self._runner, self._restarts = runner, restarts
         written = {step.unit.group for _, step in runner.tasks if _has_new_password(step)}
         self.databases = written.union(earlier)
         """Those whose application has got a new password."""
 
-    def _password_files(self, step: Step) -> set[str]:
+    def _password_files(self, step: UnitStep) -> set[str]:
         stems = (name + suffix for name in self.databases for suffix in ("", LOCAL))
         return set(map(ServicePaths(step.unit.group).database_file, stems))
 
-    def gets_password(self, step: Step) -> bool:
+    def gets_password(self, step: UnitStep) -> bool:
         """Whether a running program is not known to work with a new password."""
         return step.running and bool(self._password_files(step) & _changed_paths(step))
 
-    def needs_only_password(self, step: Step) -> bool:
+    def needs_only_password(self, step: UnitStep) -> bool:
         """Whether none of a program's files change but those with a new password."""
         is_only_change = not (step.remove or step.install_requirements)
         return is_only_change and _changed_paths(step) <= self._password_files(step)
@@ -87,11 +87,11 @@ class NewPasswords:
         runner.protect_what_works()
 
 
-def _changed_paths(step: Step) -> set[str]:
+def _changed_paths(step: UnitStep) -> set[str]:
     """Also those that an interrupted run has written."""
     return {*(file.path for file in step.write), *step.unfinished}
 
 
-def _has_new_password(step: Step) -> bool:
+def _has_new_password(step: UnitStep) -> bool:
     """Whether it writes the application's password, which its database accepts already."""
     return step.running and any(file.path.endswith(f"/{APP_PASSWORD}") for file in step.write)

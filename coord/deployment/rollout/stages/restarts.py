@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from coord.api.v1 import admin_pb2, types_pb2
-from coord.deployment.planning.plan import Action, Step
+from coord.deployment.planning.plan import UnitAction, UnitStep
 from coord.deployment.remote.survey import MemberName
 from coord.deployment.rollout.gate import NotHealthy
-from coord.deployment.rollout.interfaces import Cluster
+from coord.deployment.rollout.interfaces import RunningCluster
 from coord.deployment.rollout.stages import delays
 from coord.deployment.rollout.stages.tasks import Task, TaskRunner
 from coord.errors import CoordError, Rejected, Unavailable
@@ -15,8 +15,8 @@ from coord.errors import CoordError, Rejected, Unavailable
 SUCCESSOR_S = 30.0
 
 
-class Restarts:
-    def __init__(self, runner: TaskRunner, cluster: Cluster, *, yes: bool) -> None:
+class AgentRestarts:
+    def __init__(self, runner: TaskRunner, cluster: RunningCluster, *, yes: bool) -> None:
         """`yes` accepts a restart during which a group cannot serve."""
         self._runner, self._cluster, self._yes = runner, cluster, yes
         self._gate, self._console = runner.gate, runner.console
@@ -44,21 +44,21 @@ class Restarts:
             self._console.say(f"{'/'.join(name)}: {downtime}", err=True)
             self._console.confirm(f"Restart {task.step.unit.name} on {task.host.name} anyway?")
 
-    def pending(self, step: Step) -> list[tuple[MemberName, types_pb2.PendingSetting]]:
+    def pending(self, step: UnitStep) -> list[tuple[MemberName, types_pb2.PendingSetting]]:
         """Those of an agent whose file was not changed are left to the operator."""
-        names = step.members if step.action is Action.RECONFIGURE else []
+        names = step.members if step.action is UnitAction.RECONFIGURE else []
         return [(name, one) for name in names for one in self._gate.member(name).pending_settings]
 
-    def must_restart(self, step: Step) -> bool:
+    def must_restart(self, step: UnitStep) -> bool:
         """Whether the whole service must, and not only its program."""
-        return step.action is Action.RESTART or any(one.agent for _, one in self.pending(step))
+        return step.action is UnitAction.RESTART or any(one.agent for _, one in self.pending(step))
 
     def restart_programs(self, tasks: list[Task]) -> None:
         """The cluster knows the order that a database's settings require."""
 
         def unknown() -> Iterator[str]:
             for _, step in tasks:
-                for name in step.members if step.action is Action.RECONFIGURE else ():
+                for name in step.members if step.action is UnitAction.RECONFIGURE else ():
                     if not self._gate.member(name).HasField("restart_pending"):
                         yield f"{'/'.join(name)} has not reported whether it needs a restart"
                     appointments = self._gate.group(name[0]).appointments

@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
-from coord.deployment.planning.plan import Step
+from coord.deployment.planning.plan import UnitStep
 from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
-from coord.deployment.rollout.interfaces import Console
+from coord.deployment.rollout.interfaces import Terminal
 
 EXITS_MAX = 3
 """The consecutive exits after which an SDK program counts as broken."""
@@ -15,11 +15,11 @@ EXITS_MAX = 3
 
 class Task(NamedTuple):
     host: HostChanges
-    step: Step
+    step: UnitStep
 
 
 class TaskRunner:
-    def __init__(self, console: Console, hosts: list[HostChanges], gate: HealthGate) -> None:
+    def __init__(self, console: Terminal, hosts: list[HostChanges], gate: HealthGate) -> None:
         self.console, self.hosts, self.gate = console, hosts, gate
         self.tasks = [Task(host, step) for host in hosts for step in host.plan.steps]
         self.exempt: set[str] = set()
@@ -128,7 +128,7 @@ class TaskRunner:
             log = suspects[0].host.log(suspects[0].step.unit) if suspects else ""
             raise NotHealthy(f"{error.message}{log}") from None
 
-    def has_problem(self, step: Step) -> bool:
+    def has_problem(self, step: UnitStep) -> bool:
         if step.unit.kind == "node":
             return bool(self.gate.node_problem(step.unit.instance))
         if any(map(self.gate.member_problem, step.members)):
@@ -137,7 +137,7 @@ class TaskRunner:
             host.program_exits(step.unit) >= EXITS_MAX for host, one in self.tasks if one is step
         )
 
-    def owns(self, step: Step) -> bool:
+    def owns(self, step: UnitStep) -> bool:
         return any(self.gate.member(name).slots for name in step.members)
 
 

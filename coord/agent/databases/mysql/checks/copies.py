@@ -21,8 +21,8 @@ from coord.agent.databases.signs import Pace
 from coord.core.warnings import DatabaseCode, StatusWarning
 from coord.interfaces import Clock
 from coord.sqldump import programs, tables, views
-from coord.sqldump.session import DumpError, Name, Session, identifier, literal
-from coord.sqldump.tables import Column, Table
+from coord.sqldump.session import DumpError, Name, SqlSession, identifier, literal
+from coord.sqldump.tables import Column, SqlTable
 from coord.system.thread_pool import in_background
 from coord.system.timeouts import scaled
 
@@ -99,7 +99,7 @@ class CopyCheck:
         }
 
     def _search(self, login: dict[str, Any]) -> dict[str, str]:
-        with closing(Session(login, "")) as session:
+        with closing(SqlSession(login, "")) as session:
             session.query("SET lock_wait_timeout = 1")
             names = (Name(*row) for row in session.query(FUNCTIONS))
             found = {str(name): f"cannot copy {name}: {programs.REFUSAL}" for name in names}
@@ -118,11 +118,11 @@ class CopyCheck:
             return found
 
 
-def _prepared(session: Session) -> Iterator[str]:
+def _prepared(session: SqlSession) -> Iterator[str]:
     return (f"the prepared XA transaction {row[-1]!r}" for row in session.query("XA RECOVER"))
 
 
-def _checks(session: Session) -> Iterator[tuple[str, Callable[[], None]]]:
+def _checks(session: SqlSession) -> Iterator[tuple[str, Callable[[], None]]]:
     """Each object's check, which raises DumpError if it cannot be copied."""
     columns = {
         name: [Column(*row[2:]) for row in rows]
@@ -131,18 +131,18 @@ def _checks(session: Session) -> Iterator[tuple[str, Callable[[], None]]]:
     for database, own, kind, engine in session.query(TABLES):
         if kind != "VIEW":
             name = Name(database, own)
-            table = Table(name, kind, engine, 0, columns.get(name, []))
+            table = SqlTable(name, kind, engine, 0, columns.get(name, []))
             yield str(name), partial(_check_table, session, table)
     for (text,) in [] if session.mariadb else session.query(NOT_CLONED):
         yield text, partial(_check_empty, session, text)
 
 
-def _check_empty(session: Session, name: str) -> None:
+def _check_empty(session: SqlSession, name: str) -> None:
     if session.query(f"SELECT 1 FROM {name} LIMIT 1"):
         raise DumpError(f"cannot copy {name}: {OTHER_ENGINE}")
 
 
-def _check_table(session: Session, table: Table) -> None:
+def _check_table(session: SqlSession, table: SqlTable) -> None:
     if not table.engine:  # The catalog also omits it while the table is being changed.
         where = f"{identifier(table.name.database)} WHERE Name = {literal(table.name.own)}"
         for row in session.query(f"SHOW TABLE STATUS FROM {where} AND Engine IS NULL"):
@@ -163,7 +163,7 @@ def _check_table(session: Session, table: Table) -> None:
             )
 
 
-def _sample(session: Session, table: Table, most: int) -> str:
+def _sample(session: SqlSession, table: SqlTable, most: int) -> str:
     """What to select from: the table if it has at most that many rows, or else its two ends."""
     if not session.query(f"SELECT 1 FROM {table.source} LIMIT {most}, 1"):
         return table.source
