@@ -61,17 +61,11 @@ def from_data_directory(directory: Path) -> Backup:
 def _to_backup(response: admin_pb2.BackupResponse) -> Backup:
     if sha256(response.state).hexdigest() != response.sha256:
         raise CoordError("the state was corrupted in transit; nothing was saved. Try again")
-    if not response.HasField("stale"):
-        return Backup(
-            state=response.state,
-            cluster_id=response.header.cluster_id,
-            applied_index=response.header.applied_index,
-            last_raft_term=response.header.raft_term,
-        )
+    header, stale, is_stale = response.header, response.stale, response.HasField("stale")
     return Backup(
         state=response.state,
-        cluster_id=response.stale.cluster_id,
-        applied_index=response.stale.last_index,
-        stale_source=f"node {response.header.node}",
-        last_raft_term=response.stale.last_raft_term,
+        cluster_id=stale.cluster_id if is_stale else header.cluster_id,
+        applied_index=stale.last_index if is_stale else header.applied_index,
+        stale_source=f"node {header.node}" if is_stale else "",
+        last_raft_term=stale.last_raft_term if is_stale else header.raft_term,
     )

@@ -45,6 +45,23 @@ def open_site(settings: CliSettings) -> Site:
     return site
 
 
+def read_wheels(folder: Path | None) -> dict[str, bytes]:
+    """coord's dependencies. Hosts get coord itself from the running installation."""
+    if folder is None:
+        return {}
+    try:
+        paths = (path for path in folder.glob("*.whl") if not path.name.startswith("coord-"))
+        wheels = {f"wheels/{path.name}": path.read_bytes() for path in paths}
+    except OSError as error:
+        raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from None
+    if not wheels:
+        raise ConfigError(
+            f"{folder} has no wheels of coord's dependencies; create them with: python3 -m pip "
+            f"wheel --wheel-dir {folder} 'PATH_OF_COORD[postgres,mariadb]'"
+        )
+    return wheels
+
+
 @contextmanager
 def _interrupt_on_signals(site: Site) -> Iterator[None]:
     """SIGTERM and SIGHUP act like Ctrl-C. `Command` prints the exception's notes."""

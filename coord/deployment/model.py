@@ -117,6 +117,10 @@ class Host:
     units: tuple[Unit, ...]
     """The node first, then agents, then routers."""
 
+    @property
+    def has_node(self) -> bool:
+        return any(unit.kind == "node" for unit in self.units)
+
 
 def unit_notes(hosts: Iterable[Host]) -> list[str]:
     return [*dict.fromkeys(note for host in hosts for unit in host.units for note in unit.notes)]

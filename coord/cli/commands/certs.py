@@ -1,5 +1,6 @@
 """`coordctl certs`: a minimal certificate authority for getting started."""
 
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from shlex import quote
@@ -78,11 +79,9 @@ def init(settings: CliSettings, directory: Path, name: str, days: int) -> None:
     from coord.config.certs import create_authority
 
     ca = create_authority(directory, name=name, days=days)
-    if settings.as_json:
-        settings.show_json({"ca": str(ca)})
-        return
-    click.echo(f"Created the CA {ca}. Copy it, but not its key, to every node and client.")
-    click.echo(f"Next: coordctl certs issue n1 --host ADDRESS{_directory_flag(directory)}")
+    done = f"Created the CA {ca}. Copy it, but not its key, to every node and client."
+    following = f"Next: coordctl certs issue n1 --host ADDRESS{_directory_flag(directory)}"
+    settings.show_result({"ca": str(ca)}, [done, following])
 
 
 @certs.command()
@@ -119,17 +118,15 @@ def issue(
         hosts = _configured_hosts(settings.config or DEFAULT_CONFIG, name)
     kind: Literal["node", "client"] = "client" if client else "node"
     cert, key = issue_certificate(directory, name, kind=kind, hosts=hosts, days=days)
-    if settings.as_json:
-        settings.show_json({"cert": str(cert), "key": str(key), "kind": kind, "hosts": [*hosts]})
-        return
-    click.echo(f"Issued {cert} and {key} for {kind} {name}, valid {_period(days)}.")
+    done = f"Issued {cert} and {key} for {kind} {name}, valid {_period(days)}."
+    following = f"Copy both and ca.crt to {name}, and set their paths under [security]."
     if client:
-        click.echo(
+        following = (
             f"Use them: coordctl --ca {quote(str(directory))}/ca.crt "
             f"--cert {quote(str(cert))} --key {quote(str(key))} status"
         )
-    else:
-        click.echo(f"Copy both and ca.crt to {name}, and set their paths under [security].")
+    result = {"cert": str(cert), "key": str(key), "kind": kind, "hosts": [*hosts]}
+    settings.show_result(result, [done, following])
 
 
 @certs.command()
@@ -155,16 +152,13 @@ def renew(
         raise click.UsageError("specify either the NAME of a certificate or --all")
     names = issued_names(directory) if name is None else [name]
     renewed = [renew_certificate(directory, each, days=days) for each in names]
-    if settings.as_json:
-        files = [{"cert": str(cert), "key": str(key)} for cert, key in renewed]
-        settings.show_json({"renewed": files} if renew_all else files[0])
-        return
-    for cert, key in renewed:
-        click.echo(f"Renewed {cert} and {key} {_period(days)}. Copy them over the old files.")
-    if renewed:
-        _mention_deploy(directory)
-    else:
-        click.echo(f"{directory} has no certificates to renew.")
+    files = [{"cert": str(cert), "key": str(key)} for cert, key in renewed]
+    lines = [
+        f"Renewed {cert} and {key} {_period(days)}. Copy them over the old files."
+        for cert, key in renewed
+    ]
+    lines += _deploy_hint(directory) if renewed else [f"{directory} has no certificates to renew."]
+    settings.show_result({"renewed": files} if renew_all else files[0], lines)
 
 
 @certs.command()
@@ -184,12 +178,9 @@ def rotate(settings: CliSettings, directory: Path, name: str, days: int, key_los
     from coord.config.certs import rotate_authority
 
     ca = rotate_authority(directory, name=name, days=days, key_lost=key_lost)
-    if settings.as_json:
-        settings.show_json({"ca": str(ca)})
-        return
-    click.echo(f"{ca} now holds the new and the old CA. Install it on every node and client.")
-    _mention_deploy(directory)
-    click.echo(f"Only then: coordctl certs renew --all{_directory_flag(directory)}")
+    done = f"{ca} now holds the new and the old CA. Install it on every node and client."
+    following = f"Only then: coordctl certs renew --all{_directory_flag(directory)}"
+    settings.show_result({"ca": str(ca)}, [done, *_deploy_hint(directory), following])
 
 
 @certs.command()
@@ -208,23 +199,18 @@ def retire(settings: CliSettings, directory: Path) -> None:
 
     done = is_retired(directory)
     ca = directory / f"{AUTHORITY}.crt" if done else retire_authority(directory)
-    if settings.as_json:
-        settings.show_json({"ca": str(ca)})
-        return
-    click.echo(
-        f"Nothing to change: {ca} has no old CA." if done else f"Removed the old CA from {ca}."
-    )
-    click.echo("Once every node and client has its new certificate, install it on all of them.")
-    _mention_deploy(directory)
+    text = f"Nothing to change: {ca} has no old CA." if done else f"Removed the old CA from {ca}."
+    following = "Once every node and client has its new certificate, install it on all of them."
+    settings.show_result({"ca": str(ca)}, [text, following, *_deploy_hint(directory)])
 
 
 def _period(days: int | None) -> str:
     return f"for {days} days" if days else "until the CA ends"
 
 
-def _mention_deploy(directory: Path) -> None:
+def _deploy_hint(directory: Path) -> Iterator[str]:
     if (directory.parent / DEPLOY_FILE).exists():
-        click.echo(f"For the hosts in {DEPLOY_FILE}, this does that: coordctl deploy")
+        yield f"For the hosts in {DEPLOY_FILE}, this does that: coordctl deploy"
 
 
 def _configured_hosts(file: Path, name: str) -> tuple[str, ...]:

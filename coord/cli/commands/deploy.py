@@ -70,7 +70,7 @@ def deploy(
       coordctl deploy --export ../files
     """
     # Imported here, because other commands should not wait for these modules.
-    from coord.cli.site import open_site
+    from coord.cli.site import open_site, read_wheels
     from coord.deployment.databases.connection_strings import (
         connection_settings,
         connection_strings,
@@ -84,13 +84,12 @@ def deploy(
     from coord.deployment.package import build_package
     from coord.deployment.planning.export import export
     from coord.deployment.planning.refusals import refuse_ambiguities
-    from coord.deployment.rollout.changes import read_wheels
     from coord.deployment.rollout.session import deploy_hosts
     from coord.deployment.rollout.site import select_hosts
 
     if folder and dry_run:
         raise click.UsageError("--export changes no host, so it has no --dry-run.")
-    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
+    site, dependencies = open_site(settings), read_wheels(wheels)
     with all_or_nothing() as edits:
         extended = extend_certificates(edits, site.directory)  # Expired ones would be refused.
         hosts = select_hosts(deployment := site.load(), names)

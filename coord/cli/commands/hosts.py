@@ -57,11 +57,10 @@ def add_host(
     Example:
       coordctl add-host w1 10.0.0.9 --no-node --service web
     """
-    from coord.cli.site import open_site
+    from coord.cli.site import open_site, read_wheels
     from coord.deployment.editing.host_addition import Choices
     from coord.deployment.editing.new_host import parse_host
     from coord.deployment.rollout import host_addition
-    from coord.deployment.rollout.changes import read_wheels
 
     if services and no_services:
         raise click.UsageError("--service and --no-services exclude each other.")
@@ -76,7 +75,7 @@ def add_host(
     options += ["--no-services" * no_services, "--no-node" * (choices.node is False)]
     options += ["--dry-run" * dry_run, "--yes" * yes]
     command = _command_line("add-host", name, address, *options, wheels=wheels)
-    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
+    site, dependencies = open_site(settings), read_wheels(wheels)
     with site.console.progress_only():
         result = host_addition.add_host(
             site, host, choices, dependencies, command, dry_run=dry_run, yes=yes
@@ -104,11 +103,10 @@ def replace_host(settings: CliSettings, name: str, address: str, wheels: Path | 
       coordctl replace-host n3
       coordctl replace-host n3 anna@10.0.0.4
     """
-    from coord.cli.site import open_site
+    from coord.cli.site import open_site, read_wheels
     from coord.deployment.rollout import host_replacement
-    from coord.deployment.rollout.changes import read_wheels
 
-    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
+    site, dependencies = open_site(settings), read_wheels(wheels)
     command = _command_line("replace-host", name, address, wheels=wheels)
     with site.console.progress_only():
         notes = host_replacement.replace_host(site, name, address, dependencies, command)
@@ -145,12 +143,11 @@ def remove_host(
       coordctl remove-host n3 --dry-run
       coordctl remove-host n3
     """
-    from coord.cli.site import open_site
-    from coord.deployment.rollout.changes import read_wheels
+    from coord.cli.site import open_site, read_wheels
     from coord.deployment.rollout.host_removal import HostRemoval
     from coord.deployment.rollout.site import continued_by
 
-    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
+    site, dependencies = open_site(settings), read_wheels(wheels)
     options = ("--dry-run" * dry_run, "--delete-data" * delete_data, "--yes" * yes)
     command = _command_line("remove-host", name, *options, wheels=wheels)
     with site.console.progress_only(), continued_by(site, command):

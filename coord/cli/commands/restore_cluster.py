@@ -54,18 +54,17 @@ def restore_cluster(
     """
     # Imported here, because other commands should not wait for these modules.
     from coord.cli.backup_file import read_content
-    from coord.cli.site import open_site
+    from coord.cli.site import open_site, read_wheels
     from coord.deployment.layout import HOST_NAME
     from coord.deployment.restore.session import Restore
     from coord.deployment.restore.sources import StateSource
-    from coord.deployment.rollout.changes import read_wheels
 
     addresses = dict(one.partition("=")[::2] for one in lost)
     if len(addresses) < len(lost) or not all(map(HOST_NAME.fullmatch, addresses)):
         raise click.UsageError("give each lost host once, as in: --lost n2 --lost n3=10.0.0.5")
     if file and not (file.exists() or ":" in str(file)):
         raise click.BadParameter(f"File '{file}' does not exist.", param_hint="'--backup'")
-    site, dependencies = open_site(settings), read_wheels(wheels) if wheels else {}
+    site, dependencies = open_site(settings), read_wheels(wheels)
     given: StateSource | str | None = None
     if file:
         given = StateSource.of(str(file), read_content(file)) if file.exists() else str(file)

@@ -20,6 +20,7 @@ SWITCHOVER_TIMEOUT_MS = 30_000
 """An owner has 10 s to release by default; after that its lease has to expire."""
 FAILOVER_TIMEOUT_MS = 90_000
 """The default maximum lease is 60 s."""
+MoveResponse = admin_pb2.FailoverResponse | admin_pb2.SwitchoverResponse
 force_option = click.option(
     "--force",
     is_flag=True,
@@ -84,13 +85,7 @@ def switchover(
             waiting_text=f"{group}: waiting for the primary to hand over to "
             + (to or "the best standby"),
         )
-    settings.show(
-        response,
-        lambda response: [
-            *format_losses(response),
-            *format_transition(response.transition, group, change),
-        ],
-    )
+    settings.show(response, lambda response: format_transition(response, group, change))
 
 
 @click.command(cls=Command)
@@ -149,13 +144,7 @@ def failover(
         )
     if prompt:
         response.ClearField("losses")  # Already printed with the prompt.
-    settings.show(
-        response,
-        lambda response: [
-            *format_losses(response),
-            *format_transition(response.transition, group, change),
-        ],
-    )
+    settings.show(response, lambda response: format_transition(response, group, change))
 
 
 def confirm_failover(
@@ -172,14 +161,14 @@ def confirm_failover(
     confirm_or_exit(f"Make {request.to} primary of {request.group}?")
 
 
-def format_losses(response: admin_pb2.FailoverResponse | admin_pb2.SwitchoverResponse) -> list[str]:
+def format_losses(response: MoveResponse) -> list[str]:
     return [colorize(wrap(f" ! {loss}", indent="   "), WARN) for loss in response.losses]
 
 
-def format_transition(
-    transition: types_pb2.Transition, group: str, change: ChangeOptions
-) -> Iterator[str]:
+def format_transition(response: MoveResponse, group: str, change: ChangeOptions) -> Iterator[str]:
     """Format the result of a switchover or failover."""
+    yield from format_losses(response)
+    transition = response.transition
     if change.dry_run:
         to = transition.moves[0].new_owner if transition.moves else ""
         yield from change.format_result(f"{group} can be handed over{f' to {to}' if to else ''}.")

@@ -68,19 +68,12 @@ def _render_fixed_table(
         for piece in pieces:
             line = [*first, last._replace(text=piece)]
             yield GAP.join(
-                _pad(cell, width, to_right=to_right)
+                cell.pad(width - len(cell.text), to_right=to_right)
                 for cell, width, to_right in zip(line, widths, right, strict=True)
             ).rstrip()
             first = [Cell("")] * len(first)
         if detail:
             yield wrap(DETAIL_INDENT + detail, indent=DETAIL_INDENT)
-
-
-def _pad(cell: Cell, width: int, *, to_right: bool) -> str:
-    """Pad outside the colour codes, so that trailing spaces can be stripped from the line."""
-    padding = " " * (width - len(cell.text))
-    text = colorize(cell.text, cell.colour, bold=cell.bold) if cell.text else ""
-    return padding + text if to_right else text + padding
 
 
 def wrap(text: str, *, indent: str = "", err: bool = False) -> str:

@@ -72,9 +72,7 @@ def _render_row(row: Sequence[Cell], widths: Sequence[int], right: Sequence[bool
 
 
 def _pad(text: str, cell: Cell, width: int, to_right: bool) -> str:
-    padding = " " * (width - display_width(text))
-    text = text and colorize(text, cell.colour, bold=cell.bold)
-    return padding + text if to_right else text + padding
+    return cell._replace(text=text).pad(width - display_width(text), to_right=to_right)
 
 
 def _render_fields(headers: Sequence[str], cells: Sequence[Cell], width: int) -> Iterator[str]:

@@ -8,7 +8,7 @@ from coord.config import load
 from coord.config.access import TOKEN_BYTES, token_digest
 from coord.config.load import read_text
 from coord.config.schema import WebAuth
-from coord.deployment.directory.edits import Edits, read_verbatim, toml
+from coord.deployment.directory.edits import Edits, toml
 from coord.deployment.directory.git import IGNORED_TOKEN
 from coord.deployment.layout import CLUSTER_FILE, DASHBOARD_TOKEN_FILE
 from coord.errors import ConfigError
@@ -25,11 +25,7 @@ def add_token(edits: Edits, directory: Path) -> bool:
     if security.pages is not WebAuth.SIGN_IN or any(one.name == RULE for one in security.access):
         return False
     token = SystemRandomSource().token(TOKEN_BYTES).hex()
-    ignored = directory / ".gitignore"
-    if not ignored.exists():
-        edits.create(ignored, f"{IGNORED_TOKEN}\n")
-    elif IGNORED_TOKEN not in read_verbatim(ignored).splitlines():
-        edits.append(ignored, f"{IGNORED_TOKEN}\n")
+    edits.add_line(directory / ".gitignore", IGNORED_TOKEN)
     edits.vacate(directory / DASHBOARD_TOKEN_FILE)
     edits.create(directory / DASHBOARD_TOKEN_FILE, f"{token}\n", secret=True)
     rule = {"name": RULE, "role": "viewer", "token": f"sha256:{token_digest(token)}"}

@@ -9,6 +9,7 @@ import stat
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import Any
 
 import tomlkit
@@ -62,9 +63,19 @@ class Edits:
         with os.fdopen(descriptor, "wb") as file:
             file.write(text.encode(errors="surrogateescape"))
 
-    def append(self, path: Path, text: str) -> None:
+    def append(self, path: Path, text: str, *, heading: str = "") -> None:
+        """With a heading, it creates a file that is missing."""
+        if heading and not path.exists():
+            self.create(path, heading)
         old = read_verbatim(path)
         self.replace(path, old.removesuffix("\n") + "\n" + text)
+
+    def add_line(self, path: Path, line: str) -> None:
+        """Unless the file has it. Creates a file that is missing."""
+        if not path.exists():
+            self.create(path, f"{line}\n")
+        elif line not in read_verbatim(path).splitlines():
+            self.append(path, f"{line}\n")
 
     def replace(self, path: Path, text: str) -> None:
         """Keeps the file's line endings and mode, and a link to it."""
@@ -132,6 +143,17 @@ def locked(directory: Path) -> Iterator[None]:
         yield
     finally:
         os.close(descriptor)
+
+
+@contextmanager
+def draft_of(folder: Path) -> Iterator[Path]:
+    """A private folder beside it, which takes its place only if the block succeeds."""
+    draft = Path(mkdtemp(prefix=f".{folder.name}.", dir=folder.parent)).absolute()
+    try:
+        yield draft
+        draft.rename(folder)
+    finally:
+        shutil.rmtree(draft, ignore_errors=True)
 
 
 def refuse_existing(path: Path) -> None:

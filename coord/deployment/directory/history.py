@@ -58,8 +58,5 @@ def is_reverted(directory: Path, deployment: str) -> bool:
 
 def remember(directory: Path, deployment: str) -> None:
     """Raises ConfigError."""
-    path = directory / HISTORY_FILE
     with all_or_nothing() as edits:
-        if not path.exists():
-            edits.create(path, HEADING)
-        edits.append(path, f"{deployment}\n")
+        edits.append(directory / HISTORY_FILE, f"{deployment}\n", heading=HEADING)

@@ -66,11 +66,8 @@ def revoked(directory: Path) -> list[ServiceIdentity]:
 
 
 def record_revoked(edits: Edits, directory: Path, identities: Iterable[ServiceIdentity]) -> None:
-    path = directory / REVOKED_FILE
     for identity in sorted(set(identities).difference(revoked(directory))):
-        if not path.exists():
-            edits.create(path, _HEADING)
-        edits.append(path, f"{identity}\n")
+        edits.append(directory / REVOKED_FILE, f"{identity}\n", heading=_HEADING)
 
 
 def in_use(directory: Path) -> list[ServiceIdentity]:

@@ -6,7 +6,7 @@ from pathlib import Path
 from coord.config import Config
 from coord.config.load import parse, read_text
 from coord.config.webhook_url import USUAL_FILE, read_url
-from coord.deployment.directory.edits import Edits, read_verbatim
+from coord.deployment.directory.edits import Edits
 from coord.deployment.directory.git import git
 from coord.deployment.layout import CLUSTER_FILE
 from coord.errors import ConfigError
@@ -33,12 +33,8 @@ def ignore_url_file(edits: Edits, directory: Path, config: Config) -> list[str]:
     # The file stays when `git revert` takes away both the setting and its line in .gitignore.
     if not (path := config.notifications.url_file or directory / USUAL_FILE).exists():
         return []
-    ignored = directory / ".gitignore"
     pattern = f"{USUAL_FILE}*" if path.name.startswith(USUAL_FILE) else f"/{path.name}"
-    if not ignored.exists():
-        edits.create(ignored, f"{pattern}\n")
-    elif pattern not in read_verbatim(ignored).splitlines():
-        edits.append(ignored, f"{pattern}\n")
+    edits.add_line(directory / ".gitignore", pattern)
     if not git(directory, "ls-files", "--", path.name):
         return []
     return [

@@ -4,14 +4,12 @@ import io
 import json
 from collections.abc import Callable
 from pathlib import Path
-from shutil import rmtree
-from tempfile import mkdtemp
 
 from coord.config import certs
 from coord.config import load as load_config
 from coord.config.load import read_text
 from coord.deployment.directory import history, inventory
-from coord.deployment.directory.edits import all_or_nothing, refuse_existing
+from coord.deployment.directory.edits import all_or_nothing, draft_of, refuse_existing
 from coord.deployment.directory.git import IGNORED
 from coord.deployment.directory.webhook import ignore_url_file
 from coord.deployment.layout import CERTS, CLUSTER_FILE, DEPLOY_FILE, IGNORED_SECRETS
@@ -53,13 +51,8 @@ def recover_directory(
     refuse_existing(directory)
     with all_or_nothing() as edits:
         edits.folder(directory.parent)
-        draft = Path(mkdtemp(prefix=f".{directory.name}.", dir=directory.parent)).absolute()
-        try:
-            notes = _fill(draft, first, connect)
-            draft.rename(directory)
-        finally:
-            rmtree(draft, ignore_errors=True)
-    return notes
+        with draft_of(directory) as draft:
+            return _fill(draft, first, connect)
 
 
 def _fill(draft: Path, first: Host, connect: Callable[[Host], SshConnection]) -> list[str]:

@@ -1,10 +1,9 @@
 """Writes each host's files to a folder, for configuration management and for images."""
 
 import json
-import shutil
 from pathlib import Path
-from tempfile import mkdtemp
 
+from coord.deployment.directory.edits import draft_of
 from coord.deployment.loading.python_environment import installer
 from coord.deployment.model import Host
 from coord.deployment.package import Package, mode_of
@@ -18,16 +17,12 @@ def export(hosts: list[Host], package: Package, wheels: dict[str, bytes], folder
         if folder.exists() and any(folder.iterdir()):
             raise ConfigError(f"{folder} is not empty; name a new folder")
         folder.parent.mkdir(parents=True, exist_ok=True)
-        draft = Path(mkdtemp(prefix=f".{folder.name}.", dir=folder.parent))
-        try:
+        with draft_of(folder) as draft:
             _write(draft / ".gitignore", b"*\n", 0o644)
             for name, content in (package.files | wheels).items():
                 _write(draft / "coord" / name, content, mode_of(content))
             for host in hosts:
                 _write_host(host, wheels, draft / "hosts" / host.name)
-            draft.rename(folder)
-        finally:
-            shutil.rmtree(draft, ignore_errors=True)
     except OSError as error:
         raise ConfigError(f"cannot write {folder}: {error.strerror}") from None
 

@@ -54,6 +54,12 @@ def _check_python(survey: Survey) -> Iterator[str]:
         yield f"it has no python3, and apt knows none; install Python {PYTHON_MIN} or newer"
 
 
+def missing_programs(unit: Unit, survey: Survey) -> Iterator[str]:
+    for program in unit.programs:
+        if not survey.get("program", program):
+            yield f"{unit.name} needs the program {program}; install it there"
+
+
 def check_installation(survey: Survey, package: Package) -> Iterator[str]:
     yield from _check_python(survey)
     installed = installed_version(survey)

@@ -171,7 +171,7 @@ def plan_host(
         plan.problems += host_checks.check_installation(survey, package)
         plan.notes += host_checks.untested_system(survey)
     current = parse_cluster(survey.get("text", CLUSTER_FILE))
-    plan.new_node = current is None and any(unit.kind == "node" for unit in host.units)
+    plan.new_node = current is None and host.has_node
     plan.problems += check_cluster(survey, cluster_id)
 
     for unit in (*host.units, *_other_units(plan, survey)):
@@ -249,10 +249,8 @@ def _plan_unit(host: Host, unit: Unit, survey: Survey) -> UnitStep:
         {*survey.get("written", unit.name).splitlines(), *step.unfinished} - wanted
     )
     needs = [_action_for(unit, file, survey) for file in step.write]
-    is_program, old = (
-        unit.kind == "agent" and not unit.database,
-        survey.get("text", main_file(unit)),
-    )
+    is_program = unit.kind == "agent" and not unit.database
+    old = survey.get("text", main_file(unit))
     if any(p.startswith("/etc/systemd/") or (is_program and p not in old) for p in step.remove):
         needs.append(UnitAction.RESTART)
     # After an upgrade of Debian, an environment has the packages of the former Python.
@@ -384,7 +382,7 @@ def _check_unit(step: UnitStep, survey: Survey, *, installs: bool) -> Iterator[s
             f"again, enable it, and otherwise leave this host out with --host"
         )
     if not (installs and unit.packages):
-        yield from missing_programs(unit, survey)
+        yield from host_checks.missing_programs(unit, survey)
     if survey.get("active", unit.name) in ("inactive", "failed"):
         for port in sorted(survey.listening_ports().intersection(unit.ports)):
             yield (
@@ -414,12 +412,6 @@ def _was_disabled(step: UnitStep, survey: Survey) -> bool:
     disabled = survey.get("enabled", step.unit.name) == "disabled"
     never_enabled = step.pending and not survey.get("written", step.unit.name)
     return installed and disabled and not step.running and not never_enabled
-
-
-def missing_programs(unit: Unit, survey: Survey) -> Iterator[str]:
-    for program in unit.programs:
-        if not survey.get("program", program):
-            yield f"{unit.name} needs the program {program}; install it there"
 
 
 def _check_node(step: UnitStep, survey: Survey) -> Iterator[str]:

@@ -255,12 +255,11 @@ class Restore:
     def _plan(self, findings: RestoreFindings, changes: list[HostChanges]) -> dict[str, Any]:
         hosts = []
         for host in (one.plan.host for one in changes):
-            has_node = _has_node(host)
             steps = {
                 "stop its node, and keep the old data": host in self._installed,
                 f"install it on {host.ssh}": host.name in findings.blank,
-                "restore and start its node": has_node,
-                "start or reload its services": len(host.units) > has_node,
+                "restore and start its node": host.has_node,
+                "start or reload its services": len(host.units) > host.has_node,
             }
             why = findings.unreadable.get(host.name)
             notes = [] if why is None else [f"its node's data cannot be read: {why}"]
@@ -371,10 +370,9 @@ class Restore:
             rollout = RestoreRollout(TaskRunner(self._console, changes, gate))
             if record.stage == "chosen":
                 rollout.write_nodes(self._write_data)
-                for host in filter(lambda host: not _has_node(host), self._surveys):
-                    site.connect(host).call(
-                        "remove", CLUSTER_FILE
-                    )  # A former node's has the old id.
+                for host in self._surveys:
+                    if not host.has_node:  # A former node's file has the old id.
+                        site.connect(host).call("remove", CLUSTER_FILE)
                 record.stage = "written"
                 record.lost.update(self._lost)
                 record.save(site.directory)
@@ -403,7 +401,7 @@ class Restore:
 
     def _lost_members(self, gate: HealthGate) -> set[MemberName]:
         """The directory no longer has those of a host without a new machine."""
-        lost, groups = self._record.lost, gate.status.groups if gate.status else ()
+        lost, groups = self._record.lost, gate.last.groups
         units = (unit for host in self._surveys if host.name in lost for unit in host.units)
         listed = {(group.name, one.id) for group in groups for one in group.members}
         return {(u.group, u.member) for u in units} | {one for one in listed if one[1] in lost}
@@ -419,10 +417,6 @@ class Restore:
         moved = json.loads(self._site.connect(host).call("run", *command, payload=files))["moved"]
         kept = "".join(f"; what it had is in {path}" for path in moved.values())
         self._console.say(f"{host.name}: restored its node's data{kept}")
-
-
-def _has_node(host: Host) -> bool:
-    return any(unit.kind == "node" for unit in host.units)
 
 
 def _turned_off(host: Host, survey: Survey) -> list[str]:

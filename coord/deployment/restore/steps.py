@@ -1,7 +1,6 @@
 """The changes of a restore on the hosts, once the old nodes are stopped."""
 
 from collections.abc import Callable, Collection, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import pairwise
 
@@ -26,8 +25,7 @@ class RestoreRollout:
 
     def write_nodes(self, write_data: Callable[[Host], None]) -> None:
         """Installs the nodes disabled, so that no reboot starts one before all have data."""
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(self._runner.prepare, self._runner.hosts))
+        self._runner.prepare_at_once(self._runner.hosts)
         trust_new_authorities(self._runner)
         for task in self._stopped("node"):
             task.step.enable = False
@@ -53,8 +51,7 @@ class RestoreRollout:
 
     def await_old_leases(self) -> None:
         def waits() -> Iterator[str]:
-            groups = self._gate.status.groups if self._gate.status else ()
-            codes = {warning.code for group in groups for warning in group.warning_details}
+            codes = {one.code for group in self._gate.last.groups for one in group.warning_details}
             if GroupCode.OLD_LEASES_WAIT.name in codes:
                 yield "the old cluster's leases must expire"
 

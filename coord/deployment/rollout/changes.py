@@ -1,36 +1,16 @@
 """Carries out a host's plan, step by step. The caller decides when each step is safe."""
 
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
+from typing import Any
 
 from coord.deployment.layout import ServicePaths
 from coord.deployment.loading.python_environment import drop_in, installer, path_variable
 from coord.deployment.model import File, Unit
 from coord.deployment.package import Package
-from coord.deployment.planning.plan import (
-    HostPlan,
-    UnitAction,
-    UnitStep,
-    missing_programs,
-    upgrade_action,
-)
+from coord.deployment.planning.host_checks import missing_programs
+from coord.deployment.planning.plan import HostPlan, UnitAction, UnitStep, upgrade_action
 from coord.deployment.remote.ssh import HostError, SshConnection, last_lines
 from coord.deployment.remote.survey import AGENT, ask, main_file, member_statuses
-from coord.errors import ConfigError
-
-
-def read_wheels(folder: Path) -> dict[str, bytes]:
-    """coord's dependencies. Hosts get coord itself from the running installation."""
-    try:
-        paths = (path for path in folder.glob("*.whl") if not path.name.startswith("coord-"))
-        wheels = {f"wheels/{path.name}": path.read_bytes() for path in paths}
-    except OSError as error:
-        raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from None
-    if not wheels:
-        raise ConfigError(
-            f"{folder} has no wheels of coord's dependencies; create them with: python3 -m pip "
-            f"wheel --wheel-dir {folder} 'PATH_OF_COORD[postgres,mariadb]'"
-        )
-    return wheels
 
 
 class HostChanges:
@@ -44,9 +24,10 @@ class HostChanges:
         self._wheels = wheels
         self._placed: set[File] = set()
 
-    @property
-    def version(self) -> str:
-        return self._package.version
+    def describe(self) -> dict[str, Any]:
+        """Its part of the plan that is shown, for JSON."""
+        changes = dict.fromkeys(self.plan.describe(self._package.version))
+        return {"name": self.name, "changes": list(changes), "notes": self.plan.notes}
 
     def install_packages(self) -> None:
         self._connection.call("install_packages", *self.plan.packages)

@@ -6,9 +6,8 @@ from contextlib import closing, contextmanager, suppress
 from coord.deployment.model import Host, Unit
 from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
+from coord.deployment.rollout.removal import Placed
 from coord.deployment.rollout.site import DEPLOY, Site, refuse
-
-Placed = tuple[Host, Unit]
 
 
 def running_users(site: Site, database: str) -> list[Placed]:

@@ -8,6 +8,7 @@ from coord.deployment.model import Host
 from coord.deployment.remote.survey import MemberName
 from coord.deployment.rollout.interfaces import NodeClient, RunningCluster, Terminal
 from coord.errors import CoordError, PermissionDenied, Unauthenticated, Unavailable
+from coord.system import SystemRandomSource
 from coord.system.clock import monotonic_s, sleep
 from coord.wire.conditions import Condition, staleness_of
 from coord.wire.states import decode_state
@@ -145,6 +146,11 @@ class HealthGate:
         nodes = (node for response in self._ask_each()[0] for node in response.nodes)
         return {node.name: node.version for node in nodes if node.role != "unreachable"}
 
+    def verify(self) -> None:
+        """Raises NotHealthy if `coordctl verify` finds a violation."""
+        if violations := self._cluster.violations(self.client()):
+            raise NotHealthy(f"{violations[0]}; see: coordctl verify")
+
     def read_state(self) -> State:
         backup = self.client().call(admin_pb2.BackupRequest(), admin_pb2.BackupResponse)
         return decode_state(backup.state)
@@ -159,12 +165,20 @@ class HealthGate:
 
     # ---- questions about the last response ----
 
+    @property
+    def last(self) -> Status:
+        """Empty if there is none."""
+        return self.status or Status()
+
+    def voters(self) -> list[str]:
+        """With the learners, which are about to vote."""
+        return [node.name for node in self.last.nodes if not node.observer]
+
     def node(self, name: str) -> types_pb2.Node | None:
-        return next((node for node in (self.status or Status()).nodes if node.name == name), None)
+        return next((node for node in self.last.nodes if node.name == name), None)
 
     def group(self, name: str) -> types_pb2.Group:
-        groups = (self.status or Status()).groups
-        return next((group for group in groups if group.name == name), types_pb2.Group())
+        return next((group for group in self.last.groups if group.name == name), types_pb2.Group())
 
     def member(self, name: MemberName) -> types_pb2.Member:
         members = self.group(name[0]).members
@@ -182,9 +196,7 @@ class HealthGate:
         """The host's units that the cluster hears from."""
         for unit in host.units:
             node = self.node(host.name) if unit.kind == "node" else None
-            if (node and node.role in ROLES) or self.member(
-                (unit.group, unit.member)
-            ).state == "live":
+            if (node and node.role in ROLES) or self.session((unit.group, unit.member)):
                 yield unit.name
 
     def node_problem(self, name: str) -> str:
@@ -199,8 +211,7 @@ class HealthGate:
     def why_needed(self, name: str) -> str:
         """Why the cluster cannot do without this node for a moment. One of fewer than three voters
         never can, so there it is enough that the others work."""
-        nodes = (self.status or Status()).nodes
-        voters = [node.name for node in nodes if not node.observer]
+        voters = self.voters()
         troubled = [problem for n in voters if n != name and (problem := self.node_problem(n))]
         needed = min(len(voters) // 2 + 1, len(voters) - 1)
         if name not in voters or len(voters) - 1 - len(troubled) >= needed:
@@ -226,7 +237,7 @@ class HealthGate:
         group = self.group(name)
         manual = group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL
         held = group.HasField("pause") or (manual and any(slot.term for slot in group.slots))
-        able = any(m.state == "live" and not (m.drained or m.nofailover) for m in group.members)
+        able = any(m.state == "live" and may_own(m) for m in group.members)
         return self._unserved(name, 1) if able and not held else ""
 
     def why_never_granted(self, name: str) -> str:
@@ -254,8 +265,21 @@ class HealthGate:
         return sum(bool(slot.owner) and slot.state == "serving" for slot in slots)
 
     def _problems(self) -> Iterator[str]:
-        yield from (self.status or Status()).violations
+        yield from self.last.violations
         yield from map(self.node_problem, sorted(self.nodes))
         yield from map(self.member_problem, sorted(self.members))
         for group, served in sorted(self.groups.items()):
             yield self._unserved(group, served)
+
+
+def may_own(member: types_pb2.Member) -> bool:
+    return not (member.drained or member.nofailover)
+
+
+def is_held(group: types_pb2.Group) -> bool:
+    """Whether its slots move only on request."""
+    return group.HasField("pause") or group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL
+
+
+def new_request_id() -> str:
+    return SystemRandomSource().token(12).hex()

@@ -27,7 +27,7 @@ from coord.deployment.remote.survey import CLUSTER_FILE as INSTALLED_CLUSTER_FIL
 from coord.deployment.remote.survey import Survey, ask
 from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout import removal
-from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.gate import HealthGate, new_request_id
 from coord.deployment.rollout.lost_hosts import (
     LostHosts,
     find_lost,
@@ -38,7 +38,6 @@ from coord.deployment.rollout.lost_hosts import (
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
 from coord.deployment.rollout.site import Site, continued_by, refuse, select_hosts
 from coord.errors import ConfigError
-from coord.system import SystemRandomSource
 
 
 def add_host(
@@ -125,14 +124,7 @@ class _Run:
         ]
         cluster += [addition.describe()] * addition.changes_directory
         cluster += [f"add the node {name}"] * self._registers
-        hosts = [
-            {
-                "name": one.name,
-                "changes": list(dict.fromkeys(one.plan.describe(one.version))),
-                "notes": one.plan.notes,
-            }
-            for one in changes
-        ]
+        hosts = [one.describe() for one in changes]
         warnings += [*self._lost.describe(), *self._even_voters()]
         return {"hosts": hosts, "cluster": cluster, "notes": blocked, "warnings": warnings}
 
@@ -140,10 +132,11 @@ class _Run:
         """Returns whether anything has changed."""
         site, gate, addition = self._site, self._gate, self._addition
         ((host, survey),) = self._surveys.items()
-        removal.stop_units(site, self._surveys, self._leftovers, gate)
+        leftovers = removal.UnitRemoval(site, self._surveys, self._leftovers, gate)
+        leftovers.stop()
         if self._registers:
             move_node_data_aside(site, host, survey)
-        removal.forget_units(site, self._surveys, self._leftovers, gate, delete_data=False)
+        leftovers.forget(delete_data=False)
         with all_or_nothing() as edits:
             if not (has_login_rules := addition.admit(edits)):
                 edits.undo()
@@ -214,12 +207,11 @@ class _Run:
             http=node.http,
             zone=node.zone,
             observer=self._observer,
-            request_id=SystemRandomSource().token(12).hex(),
+            request_id=new_request_id(),
         )
         self._gate.client().call(request, admin_pb2.AddNodeResponse)
 
     def _even_voters(self) -> Iterator[str]:
-        nodes = self._gate.status.nodes if self._gate.status else ()
-        count = 1 + sum(not one.observer for one in nodes)
+        count = 1 + len(self._gate.voters())
         if self._registers and not self._observer and count % 2 == 0:
             yield f"{count} voting nodes survive no more failures than {count - 1}, so add another"

@@ -26,16 +26,12 @@ from coord.deployment.remote.survey import CLUSTER_FILE, MemberName, Survey
 from coord.deployment.rollout import removal
 from coord.deployment.rollout.agents_password import databases_of, lock_out
 from coord.deployment.rollout.former_members import why_data_needed
-from coord.deployment.rollout.gate import HealthGate, NotHealthy
+from coord.deployment.rollout.gate import HealthGate, new_request_id
 from coord.deployment.rollout.lost_hosts import LostHosts, find_lost, move_node_data_aside
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts, refuse_to_undo
-from coord.deployment.rollout.site import Site, continued_by, refuse, select_hosts
+from coord.deployment.rollout.site import Site, continued_by, refuse, refuse_lasting, select_hosts
 from coord.errors import CoordError, NotFound, Rejected
 from coord.net.addresses import split_address
-from coord.system import SystemRandomSource
-
-SETTLE_S = 10.0
-"""How long the checks may take to pass, as they do just after a failure or a switchover."""
 
 
 class HostRemoval:
@@ -121,10 +117,7 @@ class HostRemoval:
 
     def _check(self, gate: HealthGate) -> None:
         refuse(list(self._lasting_problems(gate)))
-        try:
-            gate.wait(lambda: self._problems(gate), timeout_s=SETTLE_S * gate.timeout_factor)
-        except NotHealthy as error:
-            refuse([one for one in self._problems(gate) if one] or [error.message])
+        refuse_lasting(gate, lambda: self._problems(gate))
         refuse(list(self._unstopped_databases(gate)))
         for group, slot in self._owned(gate):
             request = admin_pb2.SwitchoverRequest(group=group, slot=slot, dry_run=True)
@@ -143,7 +136,7 @@ class HostRemoval:
         name = self._name
         if [node.name for node in self._config.nodes] == [name]:
             yield f"{name} has the only node; use add-host first, or run: coordctl uninstall"
-        listed = {node.name for node in (gate.status.nodes if gate.status else ())}
+        listed = {node.name for node in gate.last.nodes}
         if differing := (listed ^ {node.name for node in self._config.nodes}) - {name}:
             yield f"the cluster and cluster.toml differ in the nodes {', '.join(sorted(differing))}"
         for unit in self._host.units if self._host else ():
@@ -255,7 +248,7 @@ class HostRemoval:
         if gate.look() and gate.node(name):
             gate.wait(lambda: [_why_node_needed(gate, name)])
             self._console.say(f"removing the node {name}")
-            request = admin_pb2.RemoveNodeRequest(name=name, request_id=_request_id())
+            request = admin_pb2.RemoveNodeRequest(name=name, request_id=new_request_id())
             with suppress(NotFound):
                 gate.client().call(request, admin_pb2.RemoveNodeResponse)
         gate.wait(lambda: [f"{name} is still a node"] if gate.node(name) else [])
@@ -288,7 +281,7 @@ class HostRemoval:
         gate.wait(lambda: self._data_problems(gate))
         surveys = {self._host: self._survey}
         services = [one for one in removal.placed_units(surveys) if one[1].kind != "node"]
-        removal.stop_units(self._site, surveys, services, gate)
+        removal.UnitRemoval(self._site, surveys, services, gate).stop()
 
     def _remove_members(self, gate: HealthGate) -> None:
         def problems() -> Iterator[str]:
@@ -301,7 +294,7 @@ class HostRemoval:
         for group, member in self._known_members(gate):
             self._console.say(f"removing the member {member} from {group}")
             request = admin_pb2.RemoveMemberRequest(
-                group=group, member=member, request_id=_request_id()
+                group=group, member=member, request_id=new_request_id()
             )
             with suppress(NotFound):
                 gate.client().call(request, admin_pb2.RemoveMemberResponse)
@@ -313,10 +306,11 @@ class HostRemoval:
         connection, surveys = self._site.connect(host), {host: survey}
         units = removal.placed_units(surveys)
         nodes = [one for one in units if one[1].kind == "node"]
-        removal.stop_units(self._site, surveys, nodes, gate)
+        removal.UnitRemoval(self._site, surveys, nodes, gate).stop()
         if nodes and survey.get("text", CLUSTER_FILE):
             move_node_data_aside(self._site, host, survey)
-        lines = removal.forget_units(self._site, surveys, units, gate, delete_data=delete_data)
+        stopped = removal.UnitRemoval(self._site, surveys, units, gate)
+        lines = stopped.forget(delete_data=delete_data)
         if not self._foreign_units():
             connection.call("uninstall")
         return lines
@@ -380,8 +374,7 @@ class HostRemoval:
 
 
 def _voters(gate: HealthGate) -> list[str]:
-    nodes = gate.status.nodes if gate.status else ()
-    return [one.name for one in nodes if not one.observer and one.role != "learner"]
+    return [one.name for one in gate.last.nodes if not one.observer and one.role != "learner"]
 
 
 def _why_node_needed(gate: HealthGate, name: str) -> str:
@@ -392,7 +385,3 @@ def _why_node_needed(gate: HealthGate, name: str) -> str:
     if 2 * len(troubled) < len(voters) - 1:
         return ""
     return f"without {name} there would be no majority, because {' and '.join(troubled)}"
-
-
-def _request_id() -> str:
-    return SystemRandomSource().token(12).hex()

@@ -15,7 +15,7 @@ from coord.deployment.editing.new_host import parse_host
 from coord.deployment.model import Host
 from coord.deployment.remote.survey import CLUSTER_FILE, Survey
 from coord.deployment.rollout.agents_password import lock_out
-from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.gate import HealthGate, new_request_id
 from coord.deployment.rollout.lost_hosts import (
     find_lost,
     find_rebuilt,
@@ -24,7 +24,6 @@ from coord.deployment.rollout.lost_hosts import (
 )
 from coord.deployment.rollout.session import deploy_hosts, plan_hosts
 from coord.deployment.rollout.site import Site, continued_by, refuse, select_hosts
-from coord.system import SystemRandomSource
 
 
 def replace_host(
@@ -82,5 +81,5 @@ def _replace_node(site: Site, gate: HealthGate, host: Host, survey: Survey) -> N
     request = admin_pb2.AddNodeRequest(
         name=host.name, replace=True, peer=new.peer, api=new.api, http=new.http
     )
-    request.request_id = SystemRandomSource().token(12).hex()
+    request.request_id = new_request_id()
     gate.client().call(request, admin_pb2.AddNodeResponse)

@@ -89,7 +89,7 @@ def find_rebuilt(site: Site, surveys: Mapping[Host, Survey], gate: HealthGate) -
     """The hosts with another machine than the one that the cluster knows under their name."""
     rebuilt, placements = _with_other_node(site, surveys, gate), last_placements(dict(surveys))
     for host, survey in surveys.items():
-        if _has_node(host) or not _is_blank(host, survey):
+        if host.has_node or not _is_blank(host, survey):
             continue
         # A member that no deployment has placed there was installed by hand.
         known = (unit.group for unit in host.units if gate.member((unit.group, unit.member)).state)
@@ -116,10 +116,6 @@ def node_folder(site: Site, host: Host, survey: Survey) -> str:
     return str(config.storage.dir / host.name)
 
 
-def _has_node(host: Host) -> bool:
-    return any(unit.kind == "node" for unit in host.units)
-
-
 def _is_blank(host: Host, survey: Survey) -> bool:
     """A deployment begins by recording its origin, and `uninstall` leaves the users' homes."""
     homes = (survey.get("user", unit.user) for unit in host.units)
@@ -129,7 +125,7 @@ def _is_blank(host: Host, survey: Survey) -> bool:
 def _with_other_node(site: Site, surveys: Mapping[Host, Survey], gate: HealthGate) -> list[Host]:
     """The hosts whose node has never worked there, and lacks the data with which it has run. This
     asks what the nodes ask when they admit a peer; see coord/daemon/join_guard.py."""
-    nodes = {host: survey for host, survey in surveys.items() if _has_node(host)}
+    nodes = {host: survey for host, survey in surveys.items() if host.has_node}
     suspects = [
         host
         for host, survey in nodes.items()

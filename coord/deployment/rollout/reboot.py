@@ -20,9 +20,8 @@ from coord.deployment.remote.ssh import HostError, NeedsPassword, SshConnection,
 from coord.deployment.remote.survey import Survey, take_survey
 from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
-from coord.deployment.rollout.host_removal import SETTLE_S
 from coord.deployment.rollout.reboot_plan import RebootPlan
-from coord.deployment.rollout.site import Site, refuse, select_hosts
+from coord.deployment.rollout.site import Site, refuse, refuse_lasting, select_hosts
 from coord.deployment.rollout.stages.delays import CHECKS_S
 from coord.errors import CoordError
 from coord.system.clock import monotonic_s, sleep
@@ -134,10 +133,7 @@ class Reboot:
         def problems() -> list[str]:
             return [*dict.fromkeys(one for host in hosts for one in plan.problems(host) if one)]
 
-        try:
-            gate.wait(problems, timeout_s=SETTLE_S * gate.timeout_factor)
-        except NotHealthy as error:
-            refuse(problems() or [error.message], next="coordctl status")
+        refuse_lasting(gate, problems, next="coordctl status")
 
     def _in_order(self, plan: RebootPlan) -> list[Host]:
         return sorted(self._waiting, key=lambda one: (self._is_workstation(one), plan.cost(one)))
@@ -189,8 +185,7 @@ class Reboot:
         self._await_boot(host, gate)
         gate.close()  # Its channels may lead through the host, or to its former node.
         gate.wait(lambda: [*self._not_running(host, running), *missing()], hold_s=CHECKS_S)
-        if violations := self._site.cluster.violations(gate.client()):
-            raise NotHealthy(f"{violations[0]}; see: coordctl verify")
+        gate.verify()
         self._console.say(f"{host.name}: is back")
         self._rebooted.append(host.name)
         self._rebooting = None

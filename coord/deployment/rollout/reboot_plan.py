@@ -10,7 +10,7 @@ from coord.api.v1 import admin_pb2, types_pb2
 from coord.api.v1.types_pb2 import Group, Member
 from coord.deployment.model import Deployment, Host, Unit
 from coord.deployment.remote.survey import MemberName, Survey, unit_named
-from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.gate import HealthGate, is_held, may_own
 from coord.errors import CoordError
 from coord.net.addresses import split_host_port
 
@@ -40,8 +40,7 @@ class RebootPlan:
 
     def groups(self) -> list[Group]:
         """Without those of locks, whose holders come and go."""
-        groups = self._gate.status.groups if self._gate.status else ()
-        return [group for group in groups if not (group.lock or group.deleting)]
+        return [group for group in self._gate.last.groups if not (group.lock or group.deleting)]
 
     def members(self, host: Host) -> list[MemberName]:
         return [(group.name, one.id) for group in self.groups() for one in self._own(host, group)]
@@ -66,7 +65,7 @@ class RebootPlan:
         return [
             (group.name, slot)
             for group in self.groups()
-            if self._successors(host, group) and (len(group.slots) == 1 or _is_held(group))
+            if self._successors(host, group) and (len(group.slots) == 1 or is_held(group))
             for member in self._own(host, group)
             for slot in member.slots
         ]
@@ -97,7 +96,7 @@ class RebootPlan:
         """By group, how many members are primary or could be. Some get new ids when they start."""
         return {
             group.name: sum(
-                _may_own(one)
+                may_own(one)
                 and self._works(group, one)
                 and bool(one.slots or one.replication.can_sync or not one.ineligible)
                 for one in group.members
@@ -157,8 +156,7 @@ class RebootPlan:
     # ---- notes ----
 
     def notes(self, host: Host) -> Iterator[str]:
-        nodes = self._gate.status.nodes if self._gate.status else ()
-        voters = [node.name for node in nodes if not node.observer]
+        voters = self._gate.voters()
         if host.name in voters and len(voters) < 3:
             yield "the nodes have no majority meanwhile, so primaries without failsafe mode stop"
         for group in self.groups():
@@ -177,7 +175,7 @@ class RebootPlan:
         owners = [one for one in self._own(host, group) if one.slots]
         if owners and not successors:
             is_manual = group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL
-            returns = all(map(_may_own, owners)) and not is_manual
+            returns = all(map(may_own, owners)) and not is_manual
             until = "the host is back" if returns else "you give it a primary again"
             yield f"no other member can take over {name}, so it is down until {until}"
         elif owners and len(group.slots) > 1 and all(one.ineligible for one in successors):
@@ -214,7 +212,7 @@ class RebootPlan:
         ]
 
     def _successors(self, host: Host, group: Group) -> list[Member]:
-        return [*filter(_may_own, self._others(host, group))]
+        return [*filter(may_own, self._others(host, group))]
 
     def _copies(self, host: Host, group: Group) -> list[Member]:
         """The other members on which a database's commits can rely."""
@@ -234,12 +232,3 @@ class RebootPlan:
 
     def _other_hosts(self, host: Host, unit: Unit) -> list[Host]:
         return [h for h in self._hosts if h != host and any(u.name == unit.name for u in h.units)]
-
-
-def _may_own(member: Member) -> bool:
-    return not (member.drained or member.nofailover)
-
-
-def _is_held(group: Group) -> bool:
-    """Whether its slots move only on request."""
-    return group.HasField("pause") or group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL

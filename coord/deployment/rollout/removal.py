@@ -65,12 +65,11 @@ def remove_service(site: Site, name: str, *, delete_data: bool, yes: bool) -> li
                 gate.begin(())
                 if not gate.status:
                     raise Unavailable(f"nothing was changed, because {gate.why_unknown}")
-            action = f"Stop and remove {name}"
-            _confirm(site, action, surveys, units, delete_data=delete_data, yes=yes)
+            removal = UnitRemoval(site, surveys, units, gate)
+            if not yes:
+                removal.confirm(f"Stop and remove {name}", delete_data=delete_data)
             with site.console.warn_if_stopped(STOPPED):
-                lines = _remove_from_cluster(
-                    site, name, surveys, units, gate, delete_data=delete_data
-                )
+                lines = _remove_from_cluster(site, name, removal, gate, delete_data=delete_data)
                 kept = service_removal.remove_service(site.directory, name)
     if not kept:
         raise NotFound(f"neither deploy.toml nor a host has a service '{name}'")
@@ -105,7 +104,7 @@ def _refuse_if_uninstalled(site: Site, surveys: dict[Host, Survey]) -> None:
             f"{host.name}: coord was uninstalled without its data; run `coordctl deploy` first, "
             f"or delete {folder} there by hand"
             for host, survey in surveys.items()
-            if not survey.get("text", CLUSTER_FILE) and any(u.kind == "node" for u in host.units)
+            if not survey.get("text", CLUSTER_FILE) and host.has_node
             for folder in with_files(site, host, [str(storage / host.name)])
         ]
     )
@@ -119,18 +118,13 @@ def with_files(site: Site, host: Host, folders: list[str]) -> list[str]:
 
 
 def _remove_from_cluster(
-    site: Site,
-    name: str,
-    surveys: dict[Host, Survey],
-    units: list[Placed],
-    gate: HealthGate,
-    *,
-    delete_data: bool,
+    site: Site, name: str, removal: "UnitRemoval", gate: HealthGate, *, delete_data: bool
 ) -> list[str]:
-    keeps_database = gate.status and not delete_data and any(unit.database for _, unit in units)
+    keeps_database = gate.status and not delete_data and removal.has_database()
     if keeps_database:
         last_primary.remember(site.directory, name, gate)
-    lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
+    removal.stop()
+    lines = removal.forget(delete_data=delete_data)
     if delete_data:
         last_primary.forget(site.directory, name)
     if keeps_database and last_primary.needs_group(site.directory, name, gate):
@@ -169,16 +163,12 @@ def uninstall_hosts(site: Site, hosts: list[Host], *, delete_data: bool, yes: bo
                 for one in gate.running_on(host)
             ]
         )
-        _confirm(
-            site,
-            "Stop all services and remove coord",
-            surveys,
-            units,
-            delete_data=delete_data,
-            yes=yes,
-        )
+        removal = UnitRemoval(site, surveys, units, gate)
+        if not yes:
+            removal.confirm("Stop all services and remove coord", delete_data=delete_data)
         with site.console.warn_if_stopped(STOPPED):
-            lines = _remove_units(site, surveys, units, gate, delete_data=delete_data)
+            removal.stop()
+            lines = removal.forget(delete_data=delete_data)
             for host in hosts:
                 site.connect(host).call("uninstall")
             if delete_data:
@@ -230,84 +220,60 @@ def data_folders(unit: Unit, survey: Survey) -> list[str]:
     ]
 
 
-def _confirm(
-    site: Site,
-    action: str,
-    surveys: dict[Host, Survey],
-    units: list[Placed],
-    *,
-    delete_data: bool,
-    yes: bool,
-) -> None:
-    if not yes:
-        for host, unit in units if delete_data else ():
-            site.console.log(
-                f"{host.name}: delete {', '.join(data_folders(unit, surveys[host])) or 'nothing'}"
-            )
-        hosts = ", ".join(dict.fromkeys(host.name for host, _ in units))
-        site.console.confirm(
+class UnitRemoval:
+    """Takes units off their hosts."""
+
+    def __init__(
+        self, site: Site, surveys: dict[Host, Survey], units: list[Placed], gate: HealthGate
+    ) -> None:
+        self._site, self._surveys, self._units, self._gate = site, surveys, units, gate
+
+    def confirm(self, action: str, *, delete_data: bool) -> None:
+        for host, unit in self._units if delete_data else ():
+            folders = data_folders(unit, self._surveys[host])
+            self._site.console.log(f"{host.name}: delete {', '.join(folders) or 'nothing'}")
+        hosts = ", ".join(dict.fromkeys(host.name for host, _ in self._units))
+        self._site.console.confirm(
             f"{action}, and {'DELETE' if delete_data else 'keep'} the data, on {hosts}?"
         )
 
+    def stop(self) -> None:
+        """Also disables them, and sorts them into that order. A primary stops after its standbys,
+        so that there is no failover, and a program that needs its host's router before that."""
 
-def _remove_units(
-    site: Site,
-    surveys: dict[Host, Survey],
-    units: list[Placed],
-    gate: HealthGate,
-    *,
-    delete_data: bool,
-) -> list[str]:
-    stop_units(site, surveys, units, gate)
-    return forget_units(site, surveys, units, gate, delete_data=delete_data)
+        def order(one: Placed) -> tuple[bool, int, bool]:
+            host, unit = one
+            needs_router = any(stem.endswith(LOCAL) for stem in unit.database_files)
+            kind = ("router", "agent", "node").index(unit.kind)
+            return not needs_router, kind, self._is_primary(host, unit)
 
+        self._units.sort(key=order)
+        for host, unit in self._units:
+            survey = self._surveys[host]
+            is_enabled = survey.get("enabled", unit.name) == "enabled"
+            if is_enabled or survey.get("active", unit.name) != "inactive":
+                self._site.console.log(f"{host.name}: stopping {unit.name}")
+                self._site.connect(host).call("stop", unit.name)
 
-def _is_primary(survey: Survey, unit: Unit, gate: HealthGate) -> bool:
-    return any(gate.member(name).slots for name in survey.members.get(unit.name, ()))
+    def forget(self, *, delete_data: bool) -> list[str]:
+        """Removes the files of the stopped units. Returns the lines that say which data stay."""
+        lines = []
+        for host, unit in self._units:
+            connection, folders = self._site.connect(host), data_folders(unit, self._surveys[host])
+            # A router's state is only copies, some of them secret.
+            if delete_data or unit.kind == "router":
+                connection.call("delete", *folders)
+            elif folders:
+                role = ", the last primary," if self._is_primary(host, unit) else ""
+                lines.append(f"{host.name}{role} keeps {folders[0]}.")
+            if unit.kind == "agent":
+                connection.call("remove_environments", ServicePaths(unit.instance).environments)
+            connection.call("forget", unit.name, *(file.path for file in unit.files))
+        return lines
 
+    def has_database(self) -> bool:
+        return any(unit.database for _, unit in self._units)
 
-def stop_units(
-    site: Site, surveys: dict[Host, Survey], units: list[Placed], gate: HealthGate
-) -> None:
-    """Also disables them, and sorts `units` into that order. A primary stops after its standbys,
-    so that there is no failover, and a program that needs its host's router stops before that."""
-
-    def order(one: Placed) -> tuple[bool, int, bool]:
-        host, unit = one
-        needs_router = any(stem.endswith(LOCAL) for stem in unit.database_files)
-        kind = ("router", "agent", "node").index(unit.kind)
-        return not needs_router, kind, _is_primary(surveys[host], unit, gate)
-
-    units.sort(key=order)
-    for host, unit in units:
-        survey = surveys[host]
-        if (
-            survey.get("active", unit.name) != "inactive"
-            or survey.get("enabled", unit.name) == "enabled"
-        ):
-            site.console.log(f"{host.name}: stopping {unit.name}")
-            site.connect(host).call("stop", unit.name)
-
-
-def forget_units(
-    site: Site,
-    surveys: dict[Host, Survey],
-    units: list[Placed],
-    gate: HealthGate,
-    *,
-    delete_data: bool,
-) -> list[str]:
-    """Removes the files of stopped units. Returns the lines that say which data stay."""
-    lines = []
-    for host, unit in units:
-        folders = data_folders(unit, surveys[host])
-        # A router's state is only copies, some of them secret.
-        if delete_data or unit.kind == "router":
-            site.connect(host).call("delete", *folders)
-        elif folders:
-            role = ", the last primary," * _is_primary(surveys[host], unit, gate)
-            lines.append(f"{host.name}{role} keeps {folders[0]}.")
-        if unit.kind == "agent":
-            site.connect(host).call("remove_environments", ServicePaths(unit.instance).environments)
-        site.connect(host).call("forget", unit.name, *(file.path for file in unit.files))
-    return lines
+    def _is_primary(self, host: Host, unit: Unit) -> bool:
+        names = self._surveys[host].members.get(unit.name, ())
+        return any(self._gate.member(name).slots for name in names)

@@ -110,16 +110,9 @@ def deploy_hosts(
         for host in changes:
             host.plan.notes += misplaced_members(host.plan, gate)
         plan: dict[str, Any] = {
-            "hosts": [
-                {
-                    "name": host.name,
-                    "changes": list(dict.fromkeys(host.plan.describe(host.version))),
-                    "notes": host.plan.notes,
-                }
-                for host in changes
-            ],
+            "hosts": [host.describe() for host in changes],
             "cluster": _compare_settings(site.cluster) if gate.status else [],
-            "notes": [*notes, *(gate.status.timing.broken if gate.status else ())],
+            "notes": [*notes, *gate.last.timing.broken],
         }
         former = list(find_former_members(deployment, surveys, gate))
         if former and not force:
@@ -313,7 +306,7 @@ def _refuse_partial_installation(
     site: Site, surveys: dict[Host, Survey], changes: list[HostChanges], gate: HealthGate
 ) -> None:
     """For a deployment that leaves out a node, or finds one running."""
-    plans = [host.plan for host in changes if any(u.kind == "node" for u in host.plan.host.units)]
+    plans = [host.plan for host in changes if host.plan.host.has_node]
     is_new = (p.new_node and not has_node_data(site, p.host, surveys[p.host]) for p in plans)
     if plans and all(is_new) and not gate.any_node_answers():
         raise HostError(

@@ -11,13 +11,15 @@ from coord.deployment.model import Deployment, Host, Unit
 from coord.deployment.planning import reverts
 from coord.deployment.remote.ssh import HostError, SshConnection
 from coord.deployment.remote.survey import Survey, take_survey
-from coord.deployment.rollout.gate import HealthGate
+from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.interfaces import RunningCluster, Terminal
 from coord.errors import ConfigError, CoordError
 from coord.net.addresses import parse_ip, split_host_port
 
 DEPLOY = "coordctl deploy"
 LEAVE_OUT = f"{DEPLOY}, with --host to leave a host out"
+SETTLE_S = 10.0
+"""How long the checks may take to pass, as they do just after a failure or a switchover."""
 
 
 class Site:
@@ -126,6 +128,14 @@ def refuse(problems: list[str], **facts: str) -> None:
     if problems:
         lines = ["nothing was changed, because of these problems:", *problems]
         raise HostError("\n  ".join(lines), **facts)
+
+
+def refuse_lasting(gate: HealthGate, problems: Callable[[], Iterable[str]], **facts: str) -> None:
+    """Refuses unless the gate opens soon. `problems` may yield empty strings."""
+    try:
+        gate.wait(problems, timeout_s=SETTLE_S * gate.timeout_factor)
+    except NotHealthy as error:
+        refuse([*filter(None, problems())] or [error.message], **facts)
 
 
 @contextmanager

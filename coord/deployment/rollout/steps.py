@@ -1,7 +1,6 @@
 """Deploys one unit at a time: the nodes, the cluster's settings, the agents, and the routers."""
 
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 
 from coord.config.diff import Action
 from coord.core.warnings import ReplicationCode
@@ -35,13 +34,12 @@ class Rollout:
         runner.exempt.update(s.unit.group for _, s in runner.tasks if passwords.gets_password(s))
         # Where nothing runs yet, an installation can interrupt nothing.
         idle = [host for host in runner.hosts if not any(step.running for step in host.plan.steps)]
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(runner.prepare, idle))
+        runner.prepare_at_once(idle)
         runner.exempt_broken_programs()
         certificates.trust_new_authorities(runner)
         if not self._gate.status:
             certificates.renew_node_certificates(runner)
-        deploy_nodes(runner, self._cluster)
+        deploy_nodes(runner)
         if any(one.action is Action.APPLY for one in self._cluster.compare_settings()):
             self._cluster.apply_settings()
         for batch in self._batches():

@@ -3,13 +3,12 @@
 from collections.abc import Iterator
 
 from coord.deployment.rollout.gate import NotHealthy
-from coord.deployment.rollout.interfaces import RunningCluster
 from coord.deployment.rollout.stages import delays
 from coord.deployment.rollout.stages.tasks import Task, TaskRunner, finish
 from coord.system.clock import monotonic_s
 
 
-def deploy_nodes(runner: TaskRunner, cluster: RunningCluster) -> None:
+def deploy_nodes(runner: TaskRunner) -> None:
     """A cluster without a majority is checked only when all of its nodes have had their turn.
     A node with a problem comes first, so that a change that broke it reaches no other."""
     gate, unchecked = runner.gate, []
@@ -22,7 +21,7 @@ def deploy_nodes(runner: TaskRunner, cluster: RunningCluster) -> None:
     for task in sorted(runner.needed("node"), key=order):
         step = task.step
         if step.verb == "restart":
-            _restart_node(runner, cluster, task)
+            _restart_node(runner, task)
         else:
             runner.apply(task)
             if not step.running:
@@ -36,7 +35,7 @@ def deploy_nodes(runner: TaskRunner, cluster: RunningCluster) -> None:
     finish(unchecked)
 
 
-def _restart_node(runner: TaskRunner, cluster: RunningCluster, task: Task) -> None:
+def _restart_node(runner: TaskRunner, task: Task) -> None:
     gate, name = runner.gate, task.step.unit.instance
 
     def wait_until_spare() -> bool:
@@ -66,5 +65,4 @@ def _restart_node(runner: TaskRunner, cluster: RunningCluster, task: Task) -> No
             yield f"node {name} has not reported since its restart"
 
     runner.require([task], also=not_back)
-    if violations := cluster.violations(gate.client()):
-        raise NotHealthy(f"{violations[0]}; see: coordctl verify")
+    gate.verify()

@@ -6,7 +6,7 @@ from contextlib import suppress
 from coord.api.v1 import admin_pb2, types_pb2
 from coord.deployment.planning.plan import UnitAction, UnitStep
 from coord.deployment.remote.survey import MemberName
-from coord.deployment.rollout.gate import NotHealthy
+from coord.deployment.rollout.gate import NotHealthy, is_held, may_own
 from coord.deployment.rollout.interfaces import RunningCluster
 from coord.deployment.rollout.stages import delays
 from coord.deployment.rollout.stages.tasks import Task, TaskRunner
@@ -111,11 +111,11 @@ class AgentRestarts:
             gate.wait(lambda: [gate.why_never_granted(name[0])])
             group = gate.group(name[0])
             others = (one for one in group.members if one.id != name[1] and one.state == "live")
-            if all(one.ineligible or one.nofailover or one.drained for one in others):
+            if all(one.ineligible or not may_own(one) for one in others):
                 self._confirm(task, name, "no other member can take over")
             elif len(group.slots) == 1:
                 self._switch_over(task, name, untried)
-            elif group.HasField("pause") or group.spec.failover == types_pb2.FAILOVER_MODE_MANUAL:
+            elif is_held(group):
                 self._confirm(task, name, "its slots do not move automatically")
 
     def _restart_sdk_program(self, task: Task) -> None:
@@ -210,8 +210,6 @@ class AgentRestarts:
 
     def _why_no_successor(self, group: str) -> str:
         members = self._gate.group(group).members
-        standbys = [
-            m for m in members if m.state == "live" and not (m.slots or m.nofailover or m.drained)
-        ]
+        standbys = [m for m in members if m.state == "live" and may_own(m) and not m.slots]
         ready = not standbys or any(not member.ineligible for member in standbys)
         return "" if ready else f"no standby of {group} can take over yet"

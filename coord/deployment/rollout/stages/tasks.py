@@ -60,6 +60,10 @@ class TaskRunner:
             self.console.say(f"{host.name}: installing coord")
             host.install_coord()
 
+    def prepare_at_once(self, hosts: list[HostChanges]) -> None:
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self.prepare, hosts))
+
     def install_requirements(self, task: Task) -> None:
         if task.step.install_requirements:
             self.prepare(task.host)
