@@ -17,8 +17,8 @@ from coord.core.identity import EPOCH_MS, EPOCH_START_MS
 from coord.core.ids import TERM_COUNTER_BITS
 from coord.deployment.directory.git import git
 from coord.deployment.directory.history import HISTORY_FILE
+from coord.deployment.directory.restore_record import FOLDER
 from coord.deployment.layout import AGENT_FILE, CLUSTER_FILE, HOSTS
-from coord.deployment.restore.record import FOLDER
 
 HOST_TRACES: Final = rf"""{{
   find "$@" /var/lib/coord-agent /var/lib/coord-router -maxdepth 3 -type f \

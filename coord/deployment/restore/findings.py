@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
+from coord.deployment.directory.restore_record import first_id
 from coord.deployment.restore.node_backups import NodeBackup
-from coord.deployment.restore.record import first_id
 from coord.deployment.restore.sources import StateSource
 
 

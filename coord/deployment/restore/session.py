@@ -18,6 +18,14 @@ from coord.core.fsm.restore import epoch_at
 from coord.deployment import layout, package
 from coord.deployment.directory import identities
 from coord.deployment.directory.edits import Edits, all_or_nothing
+from coord.deployment.directory.restore_record import (
+    CHOSEN,
+    FILE,
+    RestoreRecord,
+    last_restore,
+    rename_cluster,
+    restored_id,
+)
 from coord.deployment.editing.host_removal import deployed_identities, replace_endpoints, revoke
 from coord.deployment.editing.host_replacement import move_host
 from coord.deployment.editing.new_host import parse_host
@@ -30,14 +38,6 @@ from coord.deployment.restore.epochs import HOST_TRACES, directory_traces, highe
 from coord.deployment.restore.findings import RestoreFindings
 from coord.deployment.restore.members import describe_members
 from coord.deployment.restore.node_backups import NodeBackup, find_backups
-from coord.deployment.restore.record import (
-    CHOSEN,
-    FILE,
-    RestoreRecord,
-    last_restore,
-    rename_cluster,
-    restored_id,
-)
 from coord.deployment.restore.sources import COORDCTL, StateSource, from_disk, from_node
 from coord.deployment.restore.steps import RestoreRollout
 from coord.deployment.rollout.agents_password import lock_out

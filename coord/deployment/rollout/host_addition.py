@@ -15,6 +15,7 @@ from coord.config.diff import Action
 from coord.core.nodes import NodeRole
 from coord.deployment.directory import inventory
 from coord.deployment.directory.edits import all_or_nothing, locked
+from coord.deployment.directory.restore_record import refuse_during_restore
 from coord.deployment.editing.host_addition import Choices, HostAddition
 from coord.deployment.editing.new_host import NewHost
 from coord.deployment.editing.recovery import recorded_name
@@ -25,7 +26,6 @@ from coord.deployment.planning.refusals import refuse_excess
 from coord.deployment.remote.ports import blocked_ports
 from coord.deployment.remote.survey import CLUSTER_FILE as INSTALLED_CLUSTER_FILE
 from coord.deployment.remote.survey import Survey, ask
-from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout import removal
 from coord.deployment.rollout.gate import HealthGate, new_request_id
 from coord.deployment.rollout.lost_hosts import (

@@ -12,13 +12,13 @@ from typing import Any
 
 from coord.api.v1 import types_pb2
 from coord.config import load
+from coord.deployment.directory.restore_record import refuse_during_restore
 from coord.deployment.editing.recovery import recorded_name
 from coord.deployment.model import Host
 from coord.deployment.planning.plan import check_cluster
 from coord.deployment.remote.logins import RETRY_S, SshLogins
 from coord.deployment.remote.ssh import HostError, NeedsPassword, SshConnection, last_lines
 from coord.deployment.remote.survey import Survey, take_survey
-from coord.deployment.restore.record import refuse_during_restore
 from coord.deployment.rollout.gate import HealthGate, NotHealthy
 from coord.deployment.rollout.reboot_plan import RebootPlan
 from coord.deployment.rollout.site import Site, refuse, refuse_lasting, select_hosts

@@ -11,6 +11,7 @@ from coord.config.backups import backup_dir
 from coord.config.load import parse, read_text
 from coord.deployment.directory.agent_file import AgentFile
 from coord.deployment.directory.edits import toml
+from coord.deployment.directory.restore_record import forget_ancestors
 from coord.deployment.editing import service_removal
 from coord.deployment.layout import DATABASES, LOCAL, ServicePaths
 from coord.deployment.model import Host, Unit
@@ -23,7 +24,6 @@ from coord.deployment.remote.survey import (
     state_marker,
     unit_named,
 )
-from coord.deployment.restore.record import forget_ancestors
 from coord.deployment.rollout import last_primary
 from coord.deployment.rollout.gate import HealthGate
 from coord.deployment.rollout.older_releases import refuse_older_units

@@ -11,6 +11,7 @@ from coord.deployment.databases.defaults import missing_options
 from coord.deployment.directory import dashboard, history, identities, inventory
 from coord.deployment.directory.edits import Edits, all_or_nothing
 from coord.deployment.directory.git import exposed_secrets
+from coord.deployment.directory.restore_record import end_restore, refuse_during_restore
 from coord.deployment.directory.webhook import ignore_url_file
 from coord.deployment.editing.certificate_extension import extend_certificates
 from coord.deployment.editing.recovery import describe_origin
@@ -23,7 +24,6 @@ from coord.deployment.remote.ports import blocked_ports
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.remote.survey import Survey
 from coord.deployment.remote.timing import Proposal, measure, propose
-from coord.deployment.restore.record import end_restore, refuse_during_restore
 from coord.deployment.rollout.changes import HostChanges
 from coord.deployment.rollout.former_members import find_former_members
 from coord.deployment.rollout.gate import HealthGate

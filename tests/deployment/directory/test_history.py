@@ -9,10 +9,10 @@ import pytest
 from coord.deployment.directory import history, identities
 from coord.deployment.directory.edits import all_or_nothing
 from coord.deployment.directory.git import exposed_secrets
+from coord.deployment.directory.restore_record import rename_cluster
 from coord.deployment.model import Host
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.remote.survey import Survey
-from coord.deployment.restore.record import rename_cluster
 from coord.deployment.rollout.site import Site
 from tests.support.directories import coordctl, edit
 

@@ -9,8 +9,8 @@ import pytest
 from coord.config import load
 from coord.daemon.local import _reserve_ports
 from coord.deployment import package
+from coord.deployment.directory.restore_record import last_restore
 from coord.deployment.remote.ssh import HostError, SshConnection
-from coord.deployment.restore.record import last_restore
 from coord.deployment.rollout import gate
 from tests.support.directories import coordctl, edit, tolerate_delays
 from tests.support.ssh_hosts import Hosts, separate

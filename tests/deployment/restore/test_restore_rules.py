@@ -8,12 +8,12 @@ import pytest
 from coord.config import load
 from coord.core.nodes import Node, NodeRole, Roster
 from coord.core.state import State
+from coord.deployment.directory.restore_record import RestoreRecord, rename_cluster, restored_id
 from coord.deployment.loading.directory import load as load_directory
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.remote.survey import Survey
 from coord.deployment.restore import session
 from coord.deployment.restore.findings import RestoreFindings
-from coord.deployment.restore.record import RestoreRecord, rename_cluster, restored_id
 from coord.deployment.restore.sources import StateSource
 from tests.support.directories import coordctl
 

@@ -7,11 +7,11 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
+from coord.deployment.directory.restore_record import rename_cluster, restored_id
 from coord.deployment.editing.service_removal import UNDEPLOYED, remove_service
 from coord.deployment.loading.directory import load
 from coord.deployment.remote.ssh import HostError
 from coord.deployment.remote.survey import Survey, main_file
-from coord.deployment.restore.record import rename_cluster, restored_id
 from coord.deployment.rollout import removal
 from tests.support.directories import coordctl, edit
 
