@@ -12,7 +12,7 @@ from coord.deployment.editing.service_texts import NewService
 from coord.deployment.loading.directory import load
 from coord.deployment.loading.systemd_files import read_environment
 from coord.deployment.remote.survey import Survey
-from coord.deployment.rollout.removal import stop_units
+from coord.deployment.rollout.removal import UnitRemoval
 from coord.errors import ConfigError
 from tests.support.directories import coordctl, edit
 
@@ -119,7 +119,7 @@ def test_a_host_without_the_router_is_refused(shop, options, told):
 def test_a_removal_stops_the_program_before_the_router_that_it_needs(shop):
     add_orders(shop)
     host, site = load(shop).hosts[1], Mock()
-    stop_units(site, {host: Survey({})}, [(host, unit) for unit in host.units], Mock())
+    UnitRemoval(site, {host: Survey({})}, [(host, unit) for unit in host.units], Mock()).stop()
     stopped = [call.args[1].removesuffix(".service") for call in site.connect().call.mock_calls]
     assert stopped == ["coord-agent@web", "coord-router@orders", "coord-agent@orders", "coordd@n2"]
 
