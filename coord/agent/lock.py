@@ -111,7 +111,7 @@ class LockedCommand:
             lambda: last_interruption(self._clock),
         )
         tracker = self._tracker = LeaseTracker()
-        tracker.add_stop_margin(self._supervisor.stop_margin_ms)
+        tracker.add_stop_margin(self._supervisor.deadlines.stop_margin_ms)
         self._member = aio.Member(
             request.group,
             name,
@@ -252,7 +252,7 @@ class LockedCommand:
                     self._check_deadline()
                     self._kill_at_ms = at_ms
                     self._processes.set_kill_deadline(
-                        at_ms, supervisor.margin_ms, supervisor.grace_ms
+                        at_ms, supervisor.deadlines.margin_ms, supervisor.deadlines.grace_ms
                     )
                 case Start(grant):
                     assert grant is not None
@@ -301,7 +301,7 @@ class LockedCommand:
     def _check_deadline(self) -> None:
         if self._program is not None and self._kill_at_ms is not None:
             # The guardian's copy of the deadline may be slightly earlier.
-            self._expired |= self._now() >= self._kill_at_ms - self._supervisor.margin_ms
+            self._expired |= self._now() >= self._kill_at_ms - self._supervisor.deadlines.margin_ms
 
     def _holders(self) -> list[str]:
         owners = (self._member.primary(slot) for slot in range(self._request.slots))

@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from coord.agent.supervisor.machine import RESTART_DELAY_MAX_MS
+from coord.agent.supervisor.failures import RESTART_DELAY_MAX_MS
 from coord.client.member.joining import RESUME_TIMEOUT_MS
 from coord.core.drain_times import DRAIN_TIMEOUT_MS
 from coord.core.ids import SlotIndex

@@ -19,7 +19,7 @@ from coord.agent.config.member import MemberConfig
 from coord.agent.databases.base import DatabaseDriver
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.settings import About, CheckKind
-from coord.agent.supervisor.failed_starts import ExitCause
+from coord.agent.supervisor.failures import ExitCause
 from coord.net.addresses import join_address
 from coord.system.file_calls import in_file_thread
 from coord.system.timeouts import scaled

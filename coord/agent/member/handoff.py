@@ -35,7 +35,7 @@ class AgentHandoff:
     replication: ReplicationState | None = None
     """Only for a database."""
     pause: dict[str, str] | None = None
-    """See `Supervisor.tolerated_checks`. Only while the group is paused."""
+    """See `Checks.tolerated`. Only while the group is paused."""
     virtual_ip: dict[str, Any] | None = None
     """See `AddressPlan.to_json`."""
     restart: dict[str, Any] | None = None
@@ -130,7 +130,7 @@ class HandoffWriter:
                 settings=self._pending.to_json(),
                 failsafe=self._failsafe.to_json() if self._failsafe.enabled else None,
                 replication=replication.state if replication else None,
-                pause=self._supervisor.tolerated_checks() if self._supervisor.paused else None,
+                pause=self._supervisor.checks.tolerated() if self._supervisor.paused else None,
                 virtual_ip=self._addresses.to_json(promoted=program.working is not None),
                 restart=self._restart(),
                 timeout_factor=scaled(1) if scaled(1) > 1 else None,

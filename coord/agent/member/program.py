@@ -71,7 +71,7 @@ class ProgramRunner:
             processes,
             self._checked,
             driver.check if isinstance(driver, DatabaseDriver) else None,
-            awaited=supervisor.awaits,
+            awaited=supervisor.checks.awaits,
             on_skipped=self._check_skipped,
             driver_blocked=lambda: isinstance(driver, DatabaseDriver) and driver.is_blocked(),
         )
@@ -144,7 +144,9 @@ class ProgramRunner:
     def set_kill_deadline(self, at_ms: MemberMs | None) -> None:
         """Also gives the guardian the command that demotes the host if this process cannot."""
         supervisor = self._supervisor
-        self._processes.set_kill_deadline(at_ms, supervisor.margin_ms, supervisor.grace_ms)
+        self._processes.set_kill_deadline(
+            at_ms, supervisor.deadlines.margin_ms, supervisor.deadlines.grace_ms
+        )
         active = supervisor.active_grant
         if active != self._cleanup_grant:
             self._cleanup_grant = active
@@ -174,7 +176,7 @@ class ProgramRunner:
 
     def _check_skipped(self, name: str) -> None:
         """The program may be ready, so the start timeout must not end it."""
-        if self._supervisor.phase == Phase.STARTING and self._supervisor.awaits(name):
+        if self._supervisor.phase == Phase.STARTING and self._supervisor.checks.awaits(name):
             self._apply(self._supervisor.progressed(self._now()))
 
     def _waits_for_disk(self, check: str) -> bool:

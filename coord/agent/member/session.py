@@ -237,7 +237,7 @@ class GroupSession:
     def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
         saved = inherited.session if inherited else None
         tracker = self._tracker = HandoffTracker(self._on_session, saved, until_ms)
-        tracker.add_stop_margin(self._supervisor.stop_margin_ms)
+        tracker.add_stop_margin(self._supervisor.deadlines.stop_margin_ms)
         self._failsafe.tracker = tracker
         if inherited and inherited.session.failsafe and inherited.failsafe is not None:
             self._failsafe.restore(inherited.failsafe, inherited.session.failsafe.view)

@@ -56,45 +56,39 @@ from coord.agent.supervisor.actions import (
     UpdateAddresses,
     WriteLog,
 )
-from coord.agent.supervisor.failed_starts import ExitCause, FailedStarts, is_failed_start
+from coord.agent.supervisor.checks import Checks, Verdict
+from coord.agent.supervisor.deadlines import Deadlines
+from coord.agent.supervisor.failures import (
+    UNHEALTHY_MS,
+    ExitCause,
+    FailedStarts,
+    RestartBudget,
+    is_failed_start,
+)
 from coord.agent.supervisor.settings import ADDRESS_CHECK, Rules
 from coord.agent.supervisor.state import (
     Addresses,
     Admission,
     Attempt,
-    CheckState,
     GroupView,
     Launch,
     PendingChange,
     Phase,
     Stage,
     SupervisorHandoff,
-    Verdict,
     Work,
 )
 from coord.core.pauses import Interruption
 from coord.interfaces import MemberMs
 
-MARGIN_DIVISOR = 10
-"""The kill deadline is a tenth of the lease (at least MARGIN_MS) before the lease expires. Killing
-takes milliseconds, but longer for a program with much memory or on a busy host."""
-MARGIN_MS = 50
-RESTART_DELAY_MS = 100
-"""The delay before the second consecutive restart. It doubles with each further one."""
-RESTART_DELAY_MAX_MS = 30_000
 RETRY_MS = 500
 """The delay before repeating a step whose failure was not the program's fault."""
-UNHEALTHY_MS = 1000
-"""The minimum time that a member reports itself unhealthy after stepping down. It doubles like the
-restart delay."""
 OFFER_MS = 3000
 """How long the coordinator gets to move a hung database's slot, before the restart begins."""
 RETURN_MS = 2000
 """How long a release waits for the restart of a program that was stopped only because its promotion
 has failed. The next on_promote may compare its data with this program's, as that of Redis does. If
 it failed whenever this program is down, the members would stop in turn, and none be promoted."""
-CAUSES_LOGGED = 5
-"""Per check and start. A cause may differ with every attempt, for example by a timestamp."""
 
 
 class Hang(Enum):
@@ -111,8 +105,8 @@ class Supervisor:
         self, rules: Rules, last_interruption: Callable[[], Interruption | None] = lambda: None
     ) -> None:
         self.rules = rules
-        self._last_interruption = last_interruption
-        """Returns the latest period in which the agent did not run (rule 2)."""
+        self.deadlines = Deadlines(rules.stop_timeout_ms, last_interruption)
+        self.checks = Checks(rules.checks)
 
         # What the coordinator has said.
         self._admission = Admission.WAITING
@@ -120,10 +114,6 @@ class Supervisor:
         """The coordinator's current grant to this member. `_work` follows it, with a delay."""
         self._revoked: Grant | None = None
         """The grant for which the coordinator awaits `Stopped`."""
-        self._until_ms = MemberMs(0)
-        """When the lease expires. The stop and kill deadlines are derived from it."""
-        self.lease_ms = 0
-        """The length of a whole lease; 0 until the first renewal or a handoff."""
         self._group = GroupView()
         self.paused = False
         """An operator has paused the group (rule 6)."""
@@ -145,7 +135,6 @@ class Supervisor:
         """While this is None, nothing works under a grant, and no kill deadline is set."""
         self._change: PendingChange | None = None
         """Only a change to standby can be in progress without `_work`."""
-        self._checks = {name: CheckState() for name in rules.checks}
         self._started_ms = MemberMs(0)
         """When the latest process of the program was started or taken over."""
         self._progressed_ms = MemberMs(0)
@@ -153,13 +142,9 @@ class Supervisor:
         and `_started_ms`."""
 
         # Past failures, and the delays that they cause.
-        self._failures = 0
-        """Consecutive failures, which use up the restart budget (rule 4)."""
-        self._restart_at_ms = MemberMs(0)
-        """After such a failure, nothing is started or promoted before this time. `within_ms` counts
-        from here, so that a long delay does not restore the budget."""
+        self._budget = RestartBudget(rules)
         self._retry_at_ms = MemberMs(0)
-        """Like `_restart_at_ms`, for a retry that counts as no failure. A new grant clears it."""
+        """Like the budget's delay, for a retry that counts as no failure. A new grant clears it."""
         self._return_by_ms = MemberMs(0)
         """Until when the program starts despite these delays, and `Stopped` waits for it. See
         RETURN_MS."""
@@ -269,7 +254,7 @@ class Supervisor:
             return fault
         if self._work and self._work.address_fault:
             return self._work.address_fault
-        causes = self._pending_causes() if self.phase == Phase.STARTING else ""
+        causes = self.checks.pending_causes() if self.phase == Phase.STARTING else ""
         if reason := self._restart_reason:
             return f"restarting: {reason}" + ("" if reason.endswith(causes) else f"; {causes}")
         return f"the program is starting: {causes}" if causes else ""
@@ -283,7 +268,7 @@ class Supervisor:
     def tolerated(self) -> str:
         """The failures that had no consequence because of a pause; empty if there are none."""
         overdue = [self._describe_late_start()] if self._launch == Launch.OVERDUE else []
-        return "; ".join([*self.tolerated_checks().values(), *overdue])
+        return "; ".join([*self.checks.tolerated().values(), *overdue])
 
     @property
     def failure(self) -> str:
@@ -299,27 +284,15 @@ class Supervisor:
         running = self.phase in (Phase.STARTING, Phase.READY) and self._launch != Launch.INHERITED
         return running and now < self._start_deadline_ms() and not self.rules.has_data
 
-    def tolerated_checks(self) -> dict[str, str]:
-        """The unhealthy checks that had no consequence because of a pause, each with its cause."""
-        return {
-            name: check.reason
-            for name, check in self._checks.items()
-            if check.verdict == Verdict.TOLERATED
-        }
-
     def holds(self, now: MemberMs, grant: Grant) -> bool:
         """Whether a virtual IP may be added under the grant at this instant."""
-        return self.holding == grant and now < self._stop_deadline_ms()
-
-    def awaits(self, name: str) -> bool:
-        """Whether a check has yet to reach its first result, so it should be repeated promptly."""
-        return self._checks[name].verdict == Verdict.UNKNOWN
+        return self.holding == grant and now < self.deadlines.stop_at_ms()
 
     def wake_at(self, now: MemberMs) -> MemberMs | None:
         """When to call `tick` if nothing happens before."""
         times = [
-            self._stop_deadline_ms(),
-            self._restart_at_ms,
+            self.deadlines.stop_at_ms(),
+            self._budget.restart_at_ms,
             self._retry_at_ms,
             self._return_by_ms,
             self._start_deadline_ms(),
@@ -347,7 +320,7 @@ class Supervisor:
             serving=self._promoted,
             undemoted=self._work is not None and RoleChange.DEMOTE in self.rules.role_changes,
             followed=attempt.followed if attempt and self.change != RoleChange.STANDBY else None,
-            failures=self._failures,
+            failures=self._budget.failures,
         )
 
     def resume(
@@ -363,16 +336,16 @@ class Supervisor:
         """Restores a previous agent's state. No action follows until the caller has passed on what
         the member still owns: `promoted`, if it applies, and then `joined`.
 
-        `pause` is the previous `tolerated_checks` if the group was paused.
+        `pause` is the previous `Checks.tolerated` if the group was paused.
         """
-        self._until_ms, self.lease_ms = now + left_ms, lease_ms
-        self._failures = handoff.failures
+        self.deadlines.until_ms, self.deadlines.lease_ms = now + left_ms, lease_ms
+        self._budget.failures = handoff.failures
         self.paused = pause is not None
         if handoff.working:
             # `handoff.undemoted` is not used: the reload may have added or removed the hook.
             stage = Stage.SERVING if handoff.began and handoff.serving else Stage.PENDING
-            work = self._work = Work(handoff.working, self._kill_deadline_ms(), stage)
-            if ADDRESS_CHECK in self._checks:
+            work = self._work = Work(handoff.working, self.deadlines.kill_at_ms(), stage)
+            if ADDRESS_CHECK in self.rules.checks:
                 work.set_addresses(Addresses.PRESENT if work.promoted else Addresses.REMOVING)
         if handoff.began:
             attempt = self._attempt = Attempt(handoff.working, followed=handoff.followed)
@@ -384,11 +357,7 @@ class Supervisor:
                 attempt.phase, attempt.launch = Phase.READY, Launch.INHERITED
             else:
                 attempt.launch, self._unready_since_ms = Launch.SPAWNED, now
-        for name, rule in self.rules.checks.items():
-            if reason := (pause or {}).get(name):
-                self._checks[name] = CheckState(Verdict.TOLERATED, reason, failed=rule.fall)
-            elif rule.host or handoff.ready:
-                self._checks[name] = CheckState(Verdict.HEALTHY)
+        self.checks.resume(pause or {}, ready=handoff.ready)
 
     # ---- events ----
 
@@ -434,12 +403,12 @@ class Supervisor:
         late acknowledgement renews the session but not a lost term, and comes before `demoted`."""
         if term_of and self._granted and term_of(self._granted.slot) != self._granted.term:
             self._granted = None
-        self._until_ms, self.lease_ms = now + left_ms, lease_ms
+        self.deadlines.until_ms, self.deadlines.lease_ms = now + left_ms, lease_ms
         work = self._work
         if work is None:
             return self._reconcile(now)
         if self._granted == work.grant or now < work.kill_at_ms:
-            work.kill_at_ms = self._kill_deadline_ms()
+            work.kill_at_ms = self.deadlines.kill_at_ms()
         return [SetKillDeadline(work.kill_at_ms), *self._reconcile(now)]
 
     def follow(
@@ -483,7 +452,8 @@ class Supervisor:
 
     def restart_on_request(self, now: MemberMs, reason: str) -> list[Action]:
         """An operator requests a restart. That also ends the delay after a failure."""
-        self._restart_at_ms, self._backoff_until_ms = min(self._restart_at_ms, now), now
+        self._budget.restart_at_ms = min(self._budget.restart_at_ms, now)
+        self._backoff_until_ms = now
         return self.restart(now, reason)
 
     def exited(
@@ -501,9 +471,7 @@ class Supervisor:
         self._attempt, self._return_by_ms = None, now + RETURN_MS if returns else now
         if self._work:
             self._work.lose_promotion()
-        for name, rule in self.rules.checks.items():
-            if not rule.host and self._checks[name].failing:
-                self._checks[name].verdict = Verdict.UNKNOWN
+        self.checks.on_exit()
         reason = f"the program ended: {result}"
         if expected or retry:
             actions = []
@@ -518,22 +486,11 @@ class Supervisor:
         self, now: MemberMs, name: str, good: bool, detail: str = "", hang: Hang | None = None
     ) -> list[Action]:
         """A health check has finished."""
-        rule, health = self.rules.checks[name], self._checks[name]
+        rule = self.rules.checks[name]
         if not rule.host and self.phase not in (Phase.STARTING, Phase.READY):
             return []
-        health.passed = health.passed + 1 if good else 0
-        health.failed = 0 if good else health.failed + 1
-        actions: list[Action] = []
-        if not good:
-            health.cause = detail
-            is_new = detail not in health.logged and len(health.logged) < CAUSES_LOGGED
-            if is_new and name in self._pending_checks():
-                health.logged.add(detail)
-                actions = [WriteLog(f"check '{name}' does not pass yet: {detail}")]
+        actions, health = self.checks.add_result(name, good, detail), self.checks.states[name]
         if health.passed >= rule.rise:
-            if health.verdict == Verdict.TOLERATED:
-                actions = [WriteLog(f"check '{name}' passes again")]
-            health.verdict = Verdict.HEALTHY
             self._note_ready()
         elif health.failed >= rule.fall and (rule.host or self.phase == Phase.READY):
             reason = f"check '{name}' failed {rule.fall} times: {detail}"
@@ -580,8 +537,7 @@ class Supervisor:
                 assert self._work is not None  # No release begins during a role change.
                 self._work.stage = Stage.SERVING
             case RoleChange.PROMOTE if self.phase == Phase.READY:
-                delay_ms = UNHEALTHY_MS << min(self._count_failure(now) - 1, 16)
-                self._restart_at_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
+                self._budget.add_failed_promotion(now)
                 actions = self._step_down(f"on_promote failed: {detail}")
             case RoleChange.DEMOTE if not good:
                 actions = [
@@ -599,27 +555,18 @@ class Supervisor:
 
     # ---- reconciliation ----
 
-    def _pending_checks(self) -> list[str]:
-        """Checks of the program that have not passed since it was started."""
-        checks = self.rules.checks.items()
-        return [
-            name
-            for name, rule in checks
-            if not rule.host and self._checks[name].verdict != Verdict.HEALTHY
-        ]
-
-    def _pending_causes(self) -> str:
-        causes = ((name, self._checks[name].cause) for name in self._pending_checks())
-        return "; ".join(f"check '{name}': {cause}" for name, cause in causes if cause)
-
     def _describe_late_start(self) -> str:
-        timeout_ms, missing = self.start_timeout_ms, ", ".join(self._pending_checks())
+        timeout_ms, missing = self.start_timeout_ms, ", ".join(self.checks.pending())
         reason = f"the program was not ready within {timeout_ms} ms (checks: {missing})"
-        return "; ".join(filter(None, (reason, self._pending_causes())))
+        return "; ".join(filter(None, (reason, self.checks.pending_causes())))
 
     def _missing_address(self) -> str:
         work = self._work
-        if ADDRESS_CHECK not in self._checks or not work or work.addresses == Addresses.PRESENT:
+        if (
+            ADDRESS_CHECK not in self.rules.checks
+            or not work
+            or work.addresses == Addresses.PRESENT
+        ):
             return ""
         return work.address_fault or "the virtual IP is being added"
 
@@ -632,7 +579,7 @@ class Supervisor:
         attempt = self._attempt
         if attempt is None or not attempt.spawned:
             return  # A host check can pass before there is a process.
-        if attempt.phase == Phase.STARTING and not self._pending_checks():
+        if attempt.phase == Phase.STARTING and not self.checks.pending():
             attempt.phase, self._restart_reason = Phase.READY, ""
             if attempt.launch == Launch.OVERDUE:
                 attempt.launch = Launch.SPAWNED
@@ -643,33 +590,8 @@ class Supervisor:
 
     def _desired_grant(self, now: MemberMs) -> Grant | None:
         """The grant that the program should work under now."""
-        safe = not self._leaving and now < self._stop_deadline_ms()
+        safe = not self._leaving and now < self.deadlines.stop_at_ms()
         return self._granted if safe else None
-
-    @property
-    def margin_ms(self) -> int:
-        """From the kill deadline to the end of the lease."""
-        return max(MARGIN_MS, self.lease_ms // MARGIN_DIVISOR)
-
-    @property
-    def grace_ms(self) -> int:
-        """From the stop request to the kill deadline."""
-        max_ms = self.lease_ms // 4 - self.margin_ms
-        return max(0, min(self.rules.stop_timeout_ms, max_ms))
-
-    def stop_margin_ms(self) -> int:
-        """From the stop request to the end of the lease."""
-        return self.margin_ms + self.grace_ms
-
-    def _kill_deadline_ms(self) -> MemberMs:
-        """When every process must be dead (rule 1)."""
-        return self._until_ms - self.margin_ms
-
-    def _stop_deadline_ms(self) -> MemberMs:
-        """When the program is asked to stop (rule 2)."""
-        kill_ms, last = self._kill_deadline_ms(), self._last_interruption()
-        stop_ms = kill_ms - self.grace_ms
-        return last.delay_stop(stop_ms, kill_ms, self.lease_ms) if last else stop_ms
 
     def _reconcile(self, now: MemberMs) -> list[Action]:
         actions: list[Action] = []
@@ -713,7 +635,7 @@ class Supervisor:
     def _next_step(self, now: MemberMs) -> list[Action]:
         """The next step. Empty if the desired state is reached or a step is in progress."""
         desired, work, change = self._desired_grant(now), self._work, self._change
-        if work and work.wants_addresses and now >= self._stop_deadline_ms():
+        if work and work.wants_addresses and now >= self.deadlines.stop_at_ms():
             return _update_addresses(work, Addresses.REMOVING)
         if work and not (self._joined or self._granted or self._revoked):
             return []  # After `resume`, a check has finished before the grant is known.
@@ -741,7 +663,7 @@ class Supervisor:
             self._revoked = None
             return [Stopped()]
         if desired is not None and work is None:
-            self._work = Work(desired, self._kill_deadline_ms())
+            self._work = Work(desired, self.deadlines.kill_at_ms())
             return [SetKillDeadline(self._work.kill_at_ms)]
         if self._leaving and self.phase != Phase.DOWN:
             return self._stop("the agent is stopping")
@@ -775,7 +697,7 @@ class Supervisor:
                 self.problem = failure
                 self._backoff_until_ms = now + self._failed_starts.next_backoff_ms()
                 # It takes a moment until the next owner is known.
-                self._restart_at_ms = now + UNHEALTHY_MS
+                self._budget.restart_at_ms = now + UNHEALTHY_MS
         return [SetKillDeadline(None)]
 
     def _bring_up(self, now: MemberMs) -> list[Action]:
@@ -789,7 +711,7 @@ class Supervisor:
             # It was taken over from an agent that ran it on standbys too.
             return self._stop('this is a standby, and [process] run is not "always"')
         allowed = self._joined or (self._admission == Admission.OFFLINE and work is None)
-        if now < max(self._restart_at_ms, self._retry_at_ms) or self._leaving or not allowed:
+        if now < max(self._budget.restart_at_ms, self._retry_at_ms) or self._leaving or not allowed:
             return []
         if attempt is None and (self.rules.always or work):
             return self._start()
@@ -803,10 +725,7 @@ class Supervisor:
 
     def _start(self) -> list[Action]:
         self._attempt = Attempt(self.active_grant)
-        for name, rule in self.rules.checks.items():
-            if not rule.host:
-                logged = self._checks[name].logged if self._failed_starts.count else set()
-                self._checks[name] = CheckState(logged=logged)
+        self.checks.on_start(keep_logged=self._failed_starts.count > 0)
         return [Start(self.active_grant)]
 
     def _make_primary(self, work: Work) -> list[Action]:
@@ -814,7 +733,7 @@ class Supervisor:
             if RoleChange.PROMOTE in self.rules.role_changes:
                 return self._change_role(RoleChange.PROMOTE)
             work.stage = Stage.SERVING
-        if ADDRESS_CHECK in self._checks and not work.wants_addresses:
+        if ADDRESS_CHECK in self.rules.checks and not work.wants_addresses:
             return _update_addresses(work, Addresses.ADDING)
         return []
 
@@ -837,7 +756,7 @@ class Supervisor:
         return starts.repeated and (starts.observed or bool(self.problem))
 
     def _report_recovery(self, now: MemberMs) -> list[Action]:
-        if not (self.problem and now >= self._restart_at_ms and self._recovered(now)):
+        if not (self.problem and now >= self._budget.restart_at_ms and self._recovered(now)):
             return []
         self.problem, self._backoff_until_ms = "", now
         if self.is_steady(now):
@@ -847,7 +766,7 @@ class Supervisor:
     def _recovered(self, now: MemberMs) -> bool:
         """Whether the member may be promoted again. A program that always runs, or that could not
         start, must first be steady."""
-        if any(health.failing for health in self._checks.values()):
+        if any(health.failing for health in self.checks.states.values()):
             return False
         if self.rules.always or (self.active_grant and self._failed_starts.repeated):
             return self.is_steady(now)
@@ -867,7 +786,7 @@ class Supervisor:
         self, now: MemberMs, name: str, reason: str, hang: Hang | None
     ) -> list[Action]:
         """For each failure of an unhealthy check (rules 4, 6 and 9)."""
-        health = self._checks[name]
+        health = self.checks.states[name]
         if self.paused and not health.failing:
             health.verdict, health.reason = Verdict.TOLERATED, reason
             return [_log_tolerated(reason)]
@@ -913,15 +832,9 @@ class Supervisor:
         """Rule 4."""
         self._restart_reason = reason
         self._note_late(now, reason)
-        over_budget = self._count_failure(now) - self.rules.restarts
-        if over_budget <= 0:
-            delay_ms = 0 if self._failures == 1 else RESTART_DELAY_MS << min(self._failures - 2, 16)
-            self._restart_at_ms = now + min(delay_ms, RESTART_DELAY_MAX_MS)
-            which = f"restart {self._failures} of {self.rules.restarts}"
+        if self._budget.add_failure(now):
+            which = f"restart {self._budget.failures} of {self.rules.restarts}"
             return [WriteLog(f"{reason}; {which}", is_error=True)]
-        self._restart_at_ms = now + min(
-            UNHEALTHY_MS << min(over_budget - 1, 16), RESTART_DELAY_MAX_MS
-        )
         return self._step_down(f"{reason}; {self._describe_budget()}")
 
     def _note_late(self, now: MemberMs, reason: str) -> None:
@@ -933,13 +846,6 @@ class Supervisor:
             and now >= self._unready_since_ms + self.start_timeout_ms
         ):
             self._offer_reason = reason
-
-    def _count_failure(self, now: MemberMs) -> int:
-        """Counts a failure, after resetting the count if `within_ms` passed without one."""
-        if now - self._restart_at_ms >= self.rules.within_ms:
-            self._failures = 0
-        self._failures += 1
-        return self._failures
 
     def _step_down(self, reason: str) -> list[Action]:
         self.problem = reason

@@ -11,7 +11,7 @@ Neither of the first two contains the other. A program that is restarted under o
 attempts, and one that is promoted and demoted in place works under several grants.
 """
 
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, replace
 from enum import Enum, auto
 from typing import Any, Literal, NamedTuple, Self
 
@@ -180,38 +180,6 @@ class PendingChange:
     interrupted: bool = False
     """`Interrupt` was returned. The driver may have finished just before, so even a success is
     ignored. A demotion is never interrupted."""
-
-
-class Verdict(Enum):
-    """What the recent results of a check amount to."""
-
-    UNKNOWN = auto()
-    """Neither `rise` nor `fall` is reached. For a starting program, only `rise` counts."""
-    HEALTHY = auto()
-    UNHEALTHY = auto()
-    """The supervisor has acted on the failure, and ignores further ones."""
-    TOLERATED = auto()
-    """It became unhealthy during a pause (rule 6). The first failure after that is acted on."""
-
-
-@dataclass(slots=True)
-class CheckState:
-    """The recent results of one check. A check of the program gets a new one with each start."""
-
-    verdict: Verdict = Verdict.UNKNOWN
-    reason: str = ""
-    """Describes the failure that led to the verdict. It counts only while that is TOLERATED."""
-    passed: int = 0
-    failed: int = 0
-    """Both count consecutive results, so at least one of them is 0."""
-    cause: str = ""
-    """What the check said when it last failed."""
-    logged: set[str] = field(default_factory=set)
-    """The causes that are in the log. They are kept across failed starts, which repeat them."""
-
-    @property
-    def failing(self) -> bool:
-        return self.verdict in (Verdict.UNHEALTHY, Verdict.TOLERATED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,7 +20,7 @@ from coord.agent.supervisor.actions import (
     Stopped,
     WriteLog,
 )
-from coord.agent.supervisor.failed_starts import ExitCause
+from coord.agent.supervisor.failures import ExitCause
 from coord.agent.supervisor.machine import RETURN_MS, Supervisor
 from coord.agent.supervisor.settings import ADDRESS_CHECK, CheckRule, Rules
 from coord.agent.supervisor.state import Phase, SupervisorHandoff
@@ -628,14 +628,14 @@ def test_checks_are_hurried_only_until_their_first_result():
     harness = Harness(checks={"http": CheckRule(rise=2), "gateway": CheckRule(host=True, fall=1)})
     harness.do("started")
     for passed in (True, False, True, True):
-        assert harness.supervisor.awaits("http")
+        assert harness.supervisor.checks.awaits("http")
         harness.do("checked", "http", passed)
-    assert not harness.supervisor.awaits("http")
+    assert not harness.supervisor.checks.awaits("http")
     successor = resumed(harness)  # Or a reload would use up `fall` within milliseconds.
-    assert not successor.awaits("http")
-    assert not successor.awaits("gateway")
+    assert not successor.checks.awaits("http")
+    assert not successor.checks.awaits("gateway")
     harness.do("checked", "gateway", False)
-    assert not harness.supervisor.awaits("gateway")
+    assert not harness.supervisor.checks.awaits("gateway")
 
 
 def test_checks_follow_rise_and_fall() -> None:

@@ -51,7 +51,7 @@ def run(lease_ms, round_trip_ms, margin_ms):
 def margin_under_agent(lease_ms):
     supervisor = Supervisor(Rules())
     supervisor.renewed(0, left_ms=lease_ms, lease_ms=lease_ms)
-    return supervisor.stop_margin_ms()
+    return supervisor.deadlines.stop_margin_ms()
 
 
 @pytest.mark.parametrize("lease_ms", [200, 1000, 3000, 60_000])

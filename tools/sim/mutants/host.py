@@ -10,6 +10,7 @@ from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.process.jobs import Jobs
 from coord.agent.supervisor.actions import Stopped
+from coord.agent.supervisor.deadlines import Deadlines
 from coord.agent.supervisor.machine import Supervisor
 from coord.agent.witness import registry
 from coord.client.lease.actions import Demote
@@ -151,6 +152,4 @@ def supervisor_does_not_wait(patches: Patches) -> None:
     fault_scale=1.5,
 )
 def kill_after_stop_timeout(patches: Patches) -> None:
-    patches.replace(
-        Supervisor, "_kill_deadline_ms", lambda self: self._until_ms + self.rules.stop_timeout_ms
-    )
+    patches.replace(Deadlines, "kill_at_ms", lambda self: self.until_ms + self._stop_timeout_ms)
