@@ -3,6 +3,7 @@
     replica       the node's logic, with no socket, thread or clock: read this first
     coordinator   runs the replica in an event loop; the servers use it through `interface`
     leader        what only the leader does: batch heartbeats, run the planner, propose
+    leader_link   sends what this node has buffered to the leader
     heartbeats    buffers heartbeats on their way into the log
     pending       resends requests and read barriers until they are answered
     waiters       delivers applied events to member streams and waiting calls

@@ -46,8 +46,9 @@ from coord.node.leader.reads import READ_BIT
 from coord.node.outages import Outages
 from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.receipts import Shown
-from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica, SnapshotJob
+from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica
 from coord.node.report_position import ReportPosition
+from coord.node.snapshots import SnapshotJob
 from coord.node.state_check import StateCheck
 from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
@@ -378,9 +379,9 @@ class Coordinator:
             await self._snapshot_thread.call(write)
         except CoordError as error:
             log.error("a snapshot could not be written", extra={"why": error.message})
-            self._replica.snapshot_failed(error.message)
+            self._replica.snapshots.on_failed(error.message)
         else:
-            self._replica.snapshot_saved(job.index)
+            self._replica.snapshots.on_saved(job.index)
 
     # ---- node reports and other peer messages ----
 
@@ -659,7 +660,7 @@ class Coordinator:
             error = outcome_unknown(request_id, "another call with this request id is in progress")
         else:
             del self._waiters.outcomes[request_id]
-            error = self._replica.give_up(request_id, self._describe_awaited())
+            error = self._replica.link.give_up(request_id, self._describe_awaited())
         if not waiter.done():
             waiter.set_exception(error)
 

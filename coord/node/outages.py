@@ -48,7 +48,7 @@ class Outages:
             return False
         if not (at_ms := self._renewed_ms(session)):
             # Nothing dates the snapshot with its last renewal. Outages end with an election.
-            return not behind and raft_term != self._replica.snapshot_raft_term
+            return not behind and raft_term != self._replica.snapshots.raft_term
         age_ms, newest_ms = self._age_ms(at_ms), self._replica.renewals.newest_ms
         if behind and age_ms - self._age_ms(newest_ms or at_ms) <= session.ttl_ms:
             return False
@@ -57,7 +57,7 @@ class Outages:
 
     def _renewed_ms(self, session: Session) -> WallMs:
         """A snapshot has no times, so the renewals in it count as being as old as itself."""
-        return self._replica.renewals.latest.get(session.handle, self._replica.snapshot_ms)
+        return self._replica.renewals.latest.get(session.handle, self._replica.snapshots.written_ms)
 
     def _age_ms(self, at_ms: WallMs) -> int:
         clock = self._replica.cluster_clock

@@ -11,7 +11,7 @@ from any of the three means that the process must stop.
 """
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from math import ceil, inf
@@ -22,10 +22,9 @@ from coord.core.ids import Handle, LogIndex, MonoMs, NodeName, SessionId, SlotIn
 from coord.core.leases import LeaseClock
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
-from coord.core.renewal_times import UNKNOWN, RenewalTimes
+from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Group, Outcome, Settings, State
 from coord.engine.interface import COMMIT_WAIT_SHARE, Engine, Entry, Ready, StateSnapshot
-from coord.engine.settings import LOW_SPACE_SHARE
 from coord.errors import (
     BrokenInvariant,
     ConfigError,
@@ -36,25 +35,20 @@ from coord.errors import (
 from coord.interfaces import Clock
 from coord.node import receipts
 from coord.node.addresses import NodeAddresses
-from coord.node.batch_window import BatchWindow
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX, HeartbeatBuffer
 from coord.node.leader.leadership import LeaderPhase
-from coord.node.leader.proposer import LeaderOutput
 from coord.node.leader.role import Leader
+from coord.node.leader_link import LeaderLink
 from coord.node.pending import PendingRequests
 from coord.node.request_series import RequestSeries
+from coord.node.snapshots import SnapshotJob, Snapshots
 from coord.node.taken import is_urgent
 from coord.node.vouching.exchange import Exchange
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import decode_state
 
-SNAPSHOT_BYTES = 16 << 20
-"""This much log triggers a snapshot, however few entries it has. With 100,000 members each entry
-holds thousands of heartbeats, and a starting node must apply them all (1-2 s for 16 MiB)."""
-SNAPSHOT_RETRY_MS, SNAPSHOT_RETRY_MAX_MS = 1000, 60_000
-"""The delay after a failed snapshot, which doubles with each further failure."""
 CHECKPOINT_TOKEN = 1 << 61
 """The barrier token that marks a checkpoint (see `state_check`): above every Raft term, and below
 the tokens of reads."""
@@ -62,21 +56,10 @@ CHECKPOINT_MAX_AGE = 200
 """In entries. A node that replays its log skips older checkpoints."""
 DIGESTS_KEPT = 1024
 """The history digests of this many entries are kept, to compare them with those of other nodes."""
-MIN_RESEND_MS = 10
-"""The minimum delay of a step that only sends pending requests."""
 IDLE_STEP_MS = 1000
 """The longest time between two steps. They also do the chores that have no deadline."""
 INBOX_MAX = 50_000
 """Peer messages queued while a step waits for the disk. More are dropped, like lost messages."""
-
-
-@dataclass(frozen=True, slots=True)
-class SnapshotJob:
-    """A copy of the state to be written as a snapshot, possibly by another thread."""
-
-    index: LogIndex
-    raft_term: int
-    state: State
 
 
 @dataclass(slots=True)
@@ -143,26 +126,11 @@ class Replica:
         self.receipts = receipts.Receipts(self.addresses.own, seed=receipt_key)
         self._engine = engine
         self._clock = clock
+        self._now_ms: Callable[[], int] = lambda: int(clock.engine_s() * 1000)
         self._settings = settings
-        self.snapshot_every = snapshot_every
-        self.snapshot_index = LogIndex(0)
-        """The last entry in the newest snapshot that was loaded or written. 0: there is none."""
-        self.snapshot_raft_term = 0
-        """That of the last snapshot that was loaded."""
-        self.snapshot_ms = UNKNOWN
-        """About when that was written: the time of the next renewal in its Raft term, if any."""
-        self._saving = False
-        """Whether a snapshot is being written. No other begins meanwhile."""
-        self._applied_bytes = 0
-        """Bytes of log applied since the last snapshot."""
+        self.snapshots = Snapshots(engine, self._now_ms, snapshot_every)
         self._applied_change = False
         """Whether the last step has applied more than renewals. The chores may depend on that."""
-        self.snapshot_problem = ""
-        """Why the latest snapshot could not be written."""
-        self._snapshot_retry_ms: int | None = None
-        """When to try again after a failed snapshot. None: the last one succeeded."""
-        self._snapshot_delay_ms = SNAPSHOT_RETRY_MS
-        """The wait after the next failure. It doubles with each, and a success resets it."""
         self._appended: dict[LogIndex, tuple[int, MonoMs]] = {}
         """For each unapplied entry: its Raft term, and when it reached this node's log."""
         self.digests: deque[tuple[LogIndex, bytes]] = deque(maxlen=DIGESTS_KEPT)
@@ -171,23 +139,14 @@ class Replica:
         """The heartbeats that reached this node, until an applied entry has them."""
         self._pending = PendingRequests()
         """The requests and read barriers of this node's callers, until they are answered."""
-        self._batch_window = BatchWindow()
-        """The time during which concurrent requests are collected."""
+        self.link = LeaderLink(
+            name, self.leader, self.receipts, self._heartbeats, self._pending, self._now_ms
+        )
         self._series = RequestSeries(engine.poll_ms / COMMIT_WAIT_SHARE)
-        self._leader_name: NodeName | None = None
-        """The leader as of the last step. At a change, the buffered heartbeats are sent again."""
-        self._waiting_since_ms: dict[Handle, int] = {}
-        """While `_leader_name` is None: since when each buffered heartbeat waits. Else empty."""
         self._leaderless_ms: float | None = -inf
         """Since when it has no contact with a leader. How long this node was down is unknown."""
         self._inbox: list[tuple[NodeName, peer_pb2.NodeMessage]] = []
         """Peers' messages for the next step. At most INBOX_MAX; further ones are dropped."""
-        self._outbox: list[tuple[NodeName, peer_pb2.Envelope]] = []
-        """Messages for peers. This and the next three fields go into the step's `Effects`."""
-        self._failed: list[tuple[str, CoordError]] = []
-        """The requests that certainly changed nothing, by ID."""
-        self._unknown_sessions: list[SessionId] = []
-        """The sessions of this node's streams that the leader does not know."""
         self._peer_messages: list[tuple[NodeName, peer_pb2.NodeMessage]] = []
         """The present step's messages that are for the coordinator."""
 
@@ -214,8 +173,7 @@ class Replica:
                 f"nodes are healthy, run `coordctl node replace {self.name}`, then start this "
                 "node with an empty data directory"
             ) from error
-        self.snapshot_index, self.snapshot_raft_term = snapshot.index, snapshot.raft_term
-        self.snapshot_ms = UNKNOWN
+        self.snapshots.on_loaded(snapshot.index, snapshot.raft_term)
         self._appended = {
             index: entry for index, entry in self._appended.items() if index > snapshot.index
         }
@@ -306,8 +264,7 @@ class Replica:
             return first
         urgent_ms = self._heartbeats.urgency.due_ms
         self._heartbeats.add(handle, sequence, report, taken)
-        if self._leader_name is None:
-            self._waiting_since_ms[handle] = self._now_ms()
+        self.link.on_heartbeat(handle)
         self.vouching.add_heartbeat(self.state, handle, sequence, report, taken, with_roles)
         if taken and is_urgent(self.state, self.state.sessions[handle]):
             self._heartbeats.urgency.set()
@@ -325,14 +282,8 @@ class Replica:
         self._pending.submit(request_id, command, applied=request_id in self.state.requests)
         now_ms = self._now_ms()
         self._series.on_request(now_ms)
-        self._batch_window.on_request(self._pending.request_count, now_ms)
-        return not self._batch_window.is_open
-
-    def give_up(self, request_id: str, cause: str = "") -> CoordError:
-        """Stops sending a request that timed out. Returns the error for its caller."""
-        # A decline that `finish` has not delivered yet must not become the answer to a retry.
-        self._failed = [failed for failed in self._failed if failed[0] != request_id]
-        return self._pending.give_up(request_id, self.name, cause)
+        self.link.batch_window.on_request(self._pending.request_count, now_ms)
+        return not self.link.batch_window.is_open
 
     def read_barrier(self, token: int) -> None:
         """Requests a barrier. Once `Passed` has the token, the state includes everything that was
@@ -344,16 +295,13 @@ class Replica:
         return self.receipts.examine(self.state, shown, self._now_ms())
 
     def add_to_report(self, report: peer_pb2.NodeReport) -> None:
-        report.snapshot_problem = self.snapshot_problem
+        report.snapshot_problem = self.snapshots.problem
         self.receipts.add_to_report(report, self.state, self._now_ms())
 
     def cancel_barrier(self, token: int) -> None:
         self._pending.remove_barriers((token,))
 
     # ---- one step ----
-
-    def _now_ms(self) -> int:
-        return int(self._clock.engine_s() * 1000)
 
     def step(self) -> Ready:
         now_ms = self._now_ms()
@@ -366,18 +314,18 @@ class Replica:
             self._leaderless_ms = None
         if leadership.in_contact and self.cluster_clock.is_update_due:
             self.cluster_clock.update(self._voters())
-        self._follow(leadership.leader, now_ms)
+        self.link.follow(self.state, leadership.leader, now_ms)
         for peer in self.leader.update_phase(leadership, self.state, now_ms):
-            self._send(
+            self.link.send(
                 peer, peer_pb2.NodeMessage(ask_held=peer_pb2.AskHeld(round=leadership.raft_term))
             )
         peer_messages = self._read_inbox(now_ms) if self._inbox else []
-        self._batch_window.close_if_due(now_ms)
+        self.link.batch_window.close_if_due(now_ms)
         if self._heartbeats.waiting or self._pending or self.receipts.unmatched:
-            self._forward(now_ms)
-        if self.vouching.reports and (leader := self._leader_name):
+            self.link.forward(self.state, now_ms)
+        if self.vouching.reports and (leader := self.link.leader_name):
             for kept in self.vouching.reports.take_due(self.state, leader, now_ms):
-                self._forward_heartbeats(leader, kept, now_ms)
+                self.link.forward_heartbeats(self.state, leader, kept, now_ms)
         if self.leader.phase > LeaderPhase.CATCHING_UP:
             self._record_addresses(now_ms)  # First, because they decide which receipts count.
         self.leader.propose_due(self.state, now_ms)
@@ -398,33 +346,10 @@ class Replica:
             with suppress(CoordError):  # It will be due again.
                 self._engine.propose(encode_command(command))
 
-    def _follow(self, leader: NodeName | None, now_ms: int) -> None:
-        if leader != self._leader_name:
-            self._leader_name = leader
-            self._drop_outdated_heartbeats(now_ms)
-            self._requeue_heartbeats(now_ms)
-            self._waiting_since_ms = dict.fromkeys(
-                () if leader else self._heartbeats.pending, now_ms
-            )
-
-    def _drop_outdated_heartbeats(self, now_ms: int) -> None:
-        """Drops those that have waited for a leader for a whole lease. A member counts from when it
-        sent one, so it could not use the acknowledgement, and a dead one would seem alive for
-        another lease. Their reports are still sent."""
-        for handle, since_ms in self._waiting_since_ms.items():
-            session = self.state.sessions.get(handle)
-            if session is not None and now_ms - since_ms > session.ttl_ms:
-                self._heartbeats.pending.pop(handle, None)
-
     def _voters(self) -> set[NodeName]:
         if self.state.roster.epoch:
             return {name for name, _ in self.state.roster.voters}
         return {self.name, *(node.name for node in self._engine.roster[0].nodes)}
-
-    def _requeue_heartbeats(self, now_ms: int) -> None:
-        """Buffers again what an earlier leader may have lost, unless newer heartbeats are due."""
-        max_age_ms = (self.leases.shortest_wait_ms() or 3000) // 3
-        self._heartbeats.requeue(now_ms, max_age_ms, self.state.renewed)
 
     def _read_inbox(self, now_ms: int) -> list[tuple[NodeName, peer_pb2.NodeMessage]]:
         """Handles queued peer messages, and returns those that are for the coordinator.
@@ -448,19 +373,19 @@ class Replica:
                     confirmed = message.confirmed
                     self._pending.confirm_barriers(confirmed.barriers, LogIndex(confirmed.index))
                 case "declined":
-                    self._on_declined(
+                    self.link.on_declined(
                         message.declined.request_id,
                         error_from_name(message.declined.error, message.declined.message),
                     )
                 case "unknown_sessions":
-                    self._unknown_sessions += [
+                    self.link.unknown_sessions += [
                         SessionId(id_) for id_ in message.unknown_sessions.session_ids
                     ]
                 case "ask_held":
-                    self._requeue_heartbeats(now_ms)
+                    self.link.requeue_heartbeats(self.state, now_ms)
                     heartbeats = self._heartbeats.take(now_ms)
                     held = peer_pb2.Held(round=message.ask_held.round, beats=heartbeats)
-                    self._send(peer, peer_pb2.NodeMessage(held=held))
+                    self.link.send(peer, peer_pb2.NodeMessage(held=held))
                 case "consent":
                     if message.consent.kept.reports:
                         self.leader.add_heartbeats(peer, message.consent.kept, self.state, now_ms)
@@ -471,47 +396,6 @@ class Replica:
                     others.append((peer, message))
         return others
 
-    def _on_declined(self, request_id: str, error: CoordError) -> None:
-        if answer := self._pending.on_declined(request_id, error, self._now_ms()):
-            self._failed.append((request_id, answer))
-
-    def _forward(self, now_ms: int) -> None:
-        """Sends heartbeats, requests and barriers to the leader, which may be this node."""
-        leader = self._leader_name
-        if leader is None:
-            return
-        local = leader == self.name
-        if self.receipts.unmatched and (receipt := self.receipts.due(self.state, now_ms)):
-            self._forward_request(leader, receipts.REQUEST_ID, receipt)
-        if self.receipts.unmatched and (token := self.receipts.barrier_due(self.state)):
-            self.read_barrier(token)
-        if self._heartbeats.waiting and (local or now_ms >= self._heartbeats.due_ms(self.leases)):
-            self._forward_heartbeats(leader, self._heartbeats.take(now_ms), now_ms)
-        if not self._batch_window.is_open:
-            for request_id, command in self._pending.requests_due(leader, now_ms):
-                self._forward_request(leader, request_id, command)
-        tokens = self._pending.barriers_due(leader, now_ms)
-        if tokens and local:
-            self.leader.add_barriers(None, tokens)
-        elif tokens:
-            self._send(leader, peer_pb2.NodeMessage(forward=peer_pb2.Forward(barriers=tokens)))
-
-    def _forward_heartbeats(self, leader: NodeName, beats: peer_pb2.Beats, now_ms: int) -> None:
-        if leader == self.name:
-            self.leader.add_heartbeats(None, beats, self.state, now_ms)
-        else:
-            self._send(leader, peer_pb2.NodeMessage(beats=beats))
-
-    def _forward_request(self, leader: NodeName, request_id: str, command: bytes) -> None:
-        if leader == self.name:
-            self.leader.add_request(None, request_id, command)
-        else:
-            forward = peer_pb2.Forward(request_id=request_id, command=command)
-            self._send(leader, peer_pb2.NodeMessage(forward=forward))
-
-    def _send(self, peer: NodeName, message: peer_pb2.NodeMessage) -> None:
-        self._outbox.append((peer, peer_pb2.Envelope(node_message=message)))
-
     def poll_sync(self) -> list[tuple[NodeName, peer_pb2.Envelope]]:
         """See `Engine.poll_sync`. A follower also forwards its members' heartbeats, so that they
         wait for the slow disk only once, on their way back."""
@@ -519,10 +403,10 @@ class Replica:
         leadership, now_ms = self._engine.leadership(), self._now_ms()
         status = self._engine.status()
         if leadership.leader not in (None, self.name) and not status.stalled:
-            self._follow(leadership.leader, now_ms)
-            self._forward(now_ms)
-            messages += self._outbox
-            self._outbox = []
+            self.link.follow(self.state, leadership.leader, now_ms)
+            self.link.forward(self.state, now_ms)
+            messages += self.link.outbox
+            self.link.outbox = []
         return messages + self._run_vouching(status.sync_running_ms)
 
     def _run_vouching(self, sync_running_ms: int = 0) -> list[tuple[NodeName, peer_pb2.Envelope]]:
@@ -549,15 +433,15 @@ class Replica:
             self._applied_change = set(map(type, effects.events)) != {Renewed}
         self._answer_reads(effects.events)
         output = self.leader.take_output()
-        self._send_declines(output)
+        self.link.send_declines(output)
         effects.outbox = [(peer, peer_pb2.Envelope(raft=raft)) for peer, raft in ready.outbox]
-        effects.outbox += self._outbox + self._run_vouching()
-        self._outbox = []
-        effects.failed, self._failed = self._failed, []
-        effects.unknown_sessions, self._unknown_sessions = self._unknown_sessions, []
+        effects.outbox += self.link.outbox + self._run_vouching()
+        self.link.outbox = []
+        effects.failed, self.link.failed = self.link.failed, []
+        effects.unknown_sessions, self.link.unknown_sessions = self.link.unknown_sessions, []
         effects.decisions, effects.fitness_changed = output.decisions, output.fitness_changed
-        if ready.committed and not self._saving:
-            effects.snapshot_job = self._start_snapshot(ready.committed[-1])
+        if ready.committed:
+            effects.snapshot_job = self.snapshots.start_if_due(self.state, ready.committed[-1])
         return effects
 
     def _answer_reads(self, events: list[Event]) -> None:
@@ -566,7 +450,7 @@ class Replica:
             if origin is None:
                 self._pending.confirm_barriers(tokens, index)
             else:
-                self._send(
+                self.link.send(
                     origin, peer_pb2.NodeMessage(confirmed={"barriers": tokens, "index": index})
                 )
         if self._pending and (passed := self._pending.take_passed(self.state.applied)):
@@ -577,27 +461,6 @@ class Replica:
             case [Passed(tokens)] if CHECKPOINT_TOKEN in tokens:
                 return self._engine.status().commit_index - self.state.applied <= CHECKPOINT_MAX_AGE
         return False
-
-    def _send_declines(self, output: LeaderOutput) -> None:
-        """Returns declined requests and unknown sessions to the nodes that sent them."""
-        for origin, request_id, error in output.declined:
-            if origin is None:
-                self._on_declined(request_id, error)
-            else:
-                refusal = peer_pb2.Declined(
-                    request_id=request_id, error=type(error).__name__, message=error.message
-                )
-                self._send(origin, peer_pb2.NodeMessage(declined=refusal))
-        for origin, sessions in output.unknown_sessions.items():
-            if origin is None:
-                self._unknown_sessions += sessions
-            else:
-                self._send(
-                    origin,
-                    peer_pb2.NodeMessage(
-                        unknown_sessions=peer_pb2.UnknownSessions(session_ids=sessions)
-                    ),
-                )
 
     def _apply(self, entry: Entry) -> list[Event]:
         appended = self._appended.pop(entry.index, None)
@@ -619,7 +482,7 @@ class Replica:
                 "upgrade this node"
             ) from error
         bootstrapped = bool(self.state.settings.cluster_id)
-        self._applied_bytes += len(entry.command)
+        self.snapshots.applied_bytes += len(entry.command)
         events = apply(self.state, entry.index, command)
         update_digest(self.state, entry.command, events)
         if not bootstrapped:
@@ -629,8 +492,8 @@ class Replica:
         self.vouching.voter.on_applied(entry.index, command)
         self.vouching.disks.on_applied(self.state, events)
         self.renewals.applied(self.state, command, events)
-        if entry.raft_term == self.snapshot_raft_term:
-            self.snapshot_ms = self.snapshot_ms or self.renewals.newest_ms
+        if entry.raft_term == self.snapshots.raft_term:
+            self.snapshots.written_ms = self.snapshots.written_ms or self.renewals.newest_ms
         self.leader.observe(self.state, events, self._now_ms())
         return events
 
@@ -669,33 +532,6 @@ class Replica:
                 self._pending.forget(request_id)
                 events.append(Answered(request_id, outcome))
 
-    # ---- snapshots ----
-
-    def _start_snapshot(self, last: Entry) -> SnapshotJob | None:
-        if self._snapshot_retry_ms is not None:
-            due = self._now_ms() >= self._snapshot_retry_ms
-        else:
-            share = LOW_SPACE_SHARE if self._engine.low_on_space else 1
-            many = last.index - self.snapshot_index >= self.snapshot_every
-            due = many or self._applied_bytes >= SNAPSHOT_BYTES // share
-        if not due:
-            return None
-        self._saving, self._applied_bytes = True, 0
-        return SnapshotJob(last.index, last.raft_term, self.state.copy())
-
-    def snapshot_saved(self, index: LogIndex) -> None:
-        """The snapshot is on disk, so the log before it may be compacted."""
-        self._saving, self.snapshot_problem = False, ""
-        self._snapshot_retry_ms, self._snapshot_delay_ms = None, SNAPSHOT_RETRY_MS
-        self.snapshot_index = index
-        self._engine.compact(index)
-
-    def snapshot_failed(self, why: str = "") -> None:
-        """The snapshot could not be written. Another one starts after a delay."""
-        self._saving, self.snapshot_problem = False, why
-        self._snapshot_retry_ms = self._now_ms() + self._snapshot_delay_ms
-        self._snapshot_delay_ms = min(2 * self._snapshot_delay_ms, SNAPSHOT_RETRY_MAX_MS)
-
     # ---- time ----
 
     def tick(self) -> list[tuple[NodeName, peer_pb2.Raft]] | None:
@@ -723,24 +559,13 @@ class Replica:
         )
         limit_ms = IDLE_STEP_MS if is_idle else self.leases.tick_ms()
         delays = [round(limit_ms * self.leader.context.timeout_factor)]
-        if self._outbox or self._inbox or self._failed:
+        if self.link.outbox or self._inbox or self.link.failed:
             return 0
-        if self._leader_name is not None:
-            if self._heartbeats.waiting:
-                local = self._leader_name == self.name
-                delays.append(self._heartbeats.due_ms(self.leases, local=local) - now_ms)
-            if self.receipts.unmatched:
-                delays.append(receipts.RESEND_MS)
-            if self._pending:
-                delays.append(
-                    max(MIN_RESEND_MS, self._pending.due_in_ms(self._leader_name, now_ms))
-                )
-        if self._batch_window.due_ms is not None:
-            delays.append(self._batch_window.due_ms - now_ms)
+        delays += self.link.delays_ms(now_ms)
         vouching_ms = self.vouching.due_in_ms(leads=self.leader.phase is LeaderPhase.ACTIVE)
         delays += [ms for ms in (self.leader.due_in_ms(now_ms), vouching_ms) if ms is not None]
         if (leadership.leader, leadership.is_leader) != (
-            self._leader_name,
+            self.link.leader_name,
             self.leader.phase is not LeaderPhase.FOLLOWING,
         ):
             return 0  # The next step sees the engine's new role.

@@ -257,13 +257,13 @@ async def test_an_immediate_reply_of_the_engine_goes_to_the_sender(node):
 
 
 async def test_the_log_is_compacted_only_after_a_snapshot_was_written(node, caplog):
-    node.replica.snapshot_every = 1
+    node.replica.snapshots.every = 1
     node.engine.save = save = Mock(side_effect=[StorageError("full"), None])
     await node.apply(NOTE)
     await until(lambda: "could not be written" in caplog.text)
-    node.replica._snapshot_retry_ms = 0
+    node.replica.snapshots._retry_ms = 0
     await node.apply(OPEN)
-    await until(lambda: node.replica.snapshot_index == 5)
+    await until(lambda: node.replica.snapshots.index == 5)
     [snapshot] = save.call_args.args
     assert (snapshot.index, snapshot.raft_term) == (5, RAFT_TERM)
     assert decode_state(snapshot.payload) == node.replica.state
@@ -310,7 +310,7 @@ async def test_a_declined_request_fails_with_the_leaders_error(node):
 
 @pytest.mark.parametrize("cancelled", [False, True])
 async def test_a_request_is_sent_until_its_timeout_also_without_its_caller(node, cancelled):
-    given_up = node.replica.give_up = Mock(wraps=node.replica.give_up)
+    given_up = node.replica.link.give_up = Mock(wraps=node.replica.link.give_up)
     request = await started(node.coordinator.submit(NOTE, timeout_ms=20))
     if cancelled:
         request.cancel()

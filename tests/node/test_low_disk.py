@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from coord.engine.interface import DiskGrade
-from coord.node import replica
+from coord.node import snapshots
 from coord.node.disk_warnings import disk_warnings
 from coord.node.health_log import REPEAT_S, HealthLog
 from coord.store.v1.peer_pb2 import NodeReport
@@ -33,23 +33,23 @@ def test_members_join_renew_and_fail_over_while_every_disk_is_low():
 
 
 def test_a_failed_snapshot_is_retried_with_backoff_whatever_triggered_it(monkeypatch):
-    monkeypatch.setattr(replica, "SNAPSHOT_BYTES", 3 * len(ENCODED))
+    monkeypatch.setattr(snapshots, "SNAPSHOT_BYTES", 3 * len(ENCODED))
     node, attempts_s = Node(), []
     for _ in range(400):
         if node.commit(NOTE, after_ms=500).snapshot_job:
             attempts_s.append(node.clock.ms / 1000)
-            node.replica.snapshot_failed("no space")
+            node.replica.snapshots.on_failed("no space")
     assert [b - a for a, b in pairwise(attempts_s)] == [1, 2, 4, 8, 16, 32, 60, 60]
-    assert node.replica.snapshot_problem == "no space"
-    node.replica.snapshot_saved(node.commit(NOTE, after_ms=60_000).snapshot_job.index)
-    assert not node.replica.snapshot_problem
+    assert node.replica.snapshots.problem == "no space"
+    node.replica.snapshots.on_saved(node.commit(NOTE, after_ms=60_000).snapshot_job.index)
+    assert not node.replica.snapshots.problem
     assert [bool(node.commit(NOTE).snapshot_job) for _ in range(3)] == [False, False, True]
-    node.replica.snapshot_failed("again")
+    node.replica.snapshots.on_failed("again")
     assert node.commit(NOTE, after_ms=1000).snapshot_job
 
 
 def test_a_low_node_takes_snapshots_sooner(monkeypatch):
-    monkeypatch.setattr(replica, "SNAPSHOT_BYTES", 8 * len(ENCODED))
+    monkeypatch.setattr(snapshots, "SNAPSHOT_BYTES", 8 * len(ENCODED))
     node = Node()
     node.engine.low_on_space = True
     assert [bool(node.commit(NOTE).snapshot_job) for _ in range(2)] == [False, True]

@@ -159,7 +159,7 @@ def test_a_vouched_heartbeat_counts():
 def test_a_renewal_in_the_snapshot_counts_unless_there_was_an_election(all_nodes):
     c = Cluster()
     for node in c.replicas.nodes.values():
-        node.replica.snapshot_every = 1
+        node.replica.snapshots.every = 1
     c.run(300, via=c.leader)
     c.run(300)
     c.restart(
@@ -174,10 +174,10 @@ def test_a_renewal_in_the_snapshot_counts_unless_there_was_an_election(all_nodes
 def test_the_next_renewal_of_any_session_dates_those_in_the_snapshot(all_nodes):
     c = Cluster()
     other = c.replicas.join(c.leader, "b")
-    c.leader.replica.snapshot_every = 1
+    c.leader.replica.snapshots.every = 1
     c.run(100, via=c.leader)
     c.run(100)
-    c.leader.replica.snapshot_every = 100
+    c.leader.replica.snapshots.every = 100
     c.replicas.heartbeat(c.leader, other, 1)
     c.run(200)
     c.restart([c.leader, *c.followers] if all_nodes else [c.leader], 4000 if all_nodes else 600)

@@ -42,7 +42,7 @@ def test_an_overwritten_entry_does_not_pass_its_receive_time_on(replicas, report
 
     handle = old.replica.state.handles[session]
     assert old.replica.state.sessions[handle].opened_index in uncommitted
-    assert old.replica.snapshot_index == 0, "a snapshot would restart every lease"
+    assert old.replica.snapshots.index == 0, "a snapshot would restart every lease"
     silent_ms = old.replica.leases.silent_ms(handle)
     assert silent_ms <= replicas.clock.ms - sent_ms
     assert silent_ms == pytest.approx(200 if reported else 0, abs=2)

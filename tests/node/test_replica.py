@@ -8,7 +8,7 @@ from coord.core.ids import SessionId
 from coord.core.planning.ranking import Report
 from coord.core.state import Cause, GroupSpec
 from coord.errors import ConfigError, TooMuch
-from coord.node import heartbeats, pending
+from coord.node import heartbeats, pending, snapshots
 from coord.node import replica as replica_module
 from coord.node.leader.leadership import LeaderPhase
 
@@ -177,11 +177,11 @@ def test_the_size_of_the_log_also_triggers_a_snapshot(replicas, monkeypatch):
     replicas.run(200)
     replicas.create(leader, "small")
     assert "snapshot" not in leader.disk.names()
-    monkeypatch.setattr(replica_module, "SNAPSHOT_BYTES", 1000)
+    monkeypatch.setattr(snapshots, "SNAPSHOT_BYTES", 1000)
     note = AddAuditEntry(request_id="large", outcome="x" * 1000)
     replicas.submit(leader, note)
     assert "snapshot" in leader.disk.names()
-    assert leader.replica.state.applied < leader.replica.snapshot_every
+    assert leader.replica.state.applied < leader.replica.snapshots.every
 
 
 @pytest.mark.slow

@@ -22,10 +22,12 @@ from coord.errors import (
     Unavailable,
 )
 from coord.node import replica as module
+from coord.node import snapshots
 from coord.node.batch_window import CONCURRENT_MIN, GAP_MS
 from coord.node.heartbeats import TAKEN_MAX
+from coord.node.leader_link import MIN_RESEND_MS
 from coord.node.pending import RESEND_MS
-from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, IDLE_STEP_MS, MIN_RESEND_MS
+from coord.node.replica import CHECKPOINT_MAX_AGE, CHECKPOINT_TOKEN, IDLE_STEP_MS
 from coord.store.v1.peer_pb2 import Envelope, NodeMessage, NodeReport
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
@@ -52,7 +54,7 @@ def test_a_snapshot_restarts_every_lease_and_answers_the_requests_that_it_covers
     state, leases = node.log.state, node.replica.leases
     effects = node.step(40, install=snapshot_of(state))
     assert (effects.installed, effects.events) == (True, [Answered("r", state.requests["r"])])
-    assert (node.replica.state, node.replica.snapshot_index) == (state, state.applied)
+    assert (node.replica.state, node.replica.snapshots.index) == (state, state.applied)
     assert (leases.silent_ms(1), leases.left_ms(2)) == (-1, 2010)
     assert [node_message.forward.request_id for _, node_message in node.sent(RESEND_MS)] == ["s"]
     assert ("limit_backoff", 2010) in node.engine.calls
@@ -119,24 +121,24 @@ def test_a_recent_checkpoint_yields_the_state_at_its_entry(node, age):
 
 
 def test_one_snapshot_is_written_at_a_time_and_the_log_is_compacted_only_after_it(monkeypatch):
-    monkeypatch.setattr(module, "SNAPSHOT_RETRY_MS", 0)
+    monkeypatch.setattr(snapshots, "SNAPSHOT_RETRY_MS", 0)
     node = Node(snapshot_every=2)
     assert node.commit(NOTE).snapshot_job is None
     job = node.commit(NOTE).snapshot_job
     assert node.commit(NOTE).snapshot_job is None
     assert (job.index, job.raft_term, job.state.applied) == (5, RAFT_TERM, 5)
-    node.replica.snapshot_failed()
+    node.replica.snapshots.on_failed()
     assert node.commit(NOTE, NOTE, NOTE).snapshot_job.index == 9
-    node.replica.snapshot_saved(9)
+    node.replica.snapshots.on_saved(9)
     assert [one for one in node.engine.calls if one[0] == "compact"] == [("compact", 9)]
     assert [bool(node.commit(NOTE).snapshot_job) for _ in range(2)] == [False, True]
 
 
 def test_the_bytes_since_the_last_snapshot_trigger_the_next(node, monkeypatch):
     for size in (2 * len(ENCODED), len(ENCODED) + 1):
-        monkeypatch.setattr(module, "SNAPSHOT_BYTES", size)
+        monkeypatch.setattr(snapshots, "SNAPSHOT_BYTES", size)
         assert [bool(node.commit(NOTE).snapshot_job) for _ in range(2)] == [False, True]
-        node.replica.snapshot_saved(node.replica.state.applied)
+        node.replica.snapshots.on_saved(node.replica.state.applied)
 
 
 # ---- a follower ----
@@ -206,7 +208,7 @@ def test_without_a_leader_nothing_is_sent_and_a_request_has_no_new_effect(node, 
     node.replica.submit("r", ENCODED)
     node.replica.heartbeat(b"a", 1, NO_REPORT, ())
     assert (node.sent(100), node.due_in_ms) == ([], IDLE_STEP_MS)
-    error = node.replica.give_up("r")
+    error = node.replica.link.give_up("r")
     assert type(error) is (OutcomeUnknown if applied else Unavailable)
     assert error.facts == ({"request_id": "r"} if applied else {"node": "n1"})
 
@@ -218,7 +220,7 @@ def test_a_decline_reaches_its_caller_once_unless_that_has_given_up(node):
     for request_id in "rs":
         node.receive(declined={"request_id": request_id, "error": "Conflict", "message": "no"})
     ready = node.replica.step()
-    node.replica.give_up("s")
+    node.replica.link.give_up("s")
     assert node.due_in_ms == 0
     [(request_id, error)] = node.replica.finish(ready).failed
     assert (request_id, type(error), error.message) == ("r", Conflict, "no")

@@ -71,7 +71,8 @@ SOURCES = (
     # Wiring
     "coord/node/leader",
     *_modules("node", "apply_monitor cluster_clock coordinator findings freshness heartbeats"),
-    *_modules("node", "pending replay replica request_series state_check taken waiters"),
+    *_modules("node", "leader_link pending replay replica request_series snapshots"),
+    *_modules("node", "state_check taken waiters"),
     *_modules("daemon", "join_guard quarantine wiring"),
 )
 

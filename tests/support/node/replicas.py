@@ -96,7 +96,7 @@ class OneNode:
         if effects.snapshot_job is not None:
             job = effects.snapshot_job
             self.engine.save(StateSnapshot(job.index, job.raft_term, encode_state(job.state)))
-            self.replica.snapshot_saved(job.index)
+            self.replica.snapshots.on_saved(job.index)
 
 
 class Replicas:

@@ -29,7 +29,7 @@ def run(script, members=2, snapshots=False, clocks_agree=True):
             sim.machines[node.name].wall_offset_ms += wall_ms - node.clock.wall_ms()
     scenario.do("wait 3 s")
     for node in sim.nodes:
-        node.replica.snapshot_every = 1 if snapshots else 10_000
+        node.replica.snapshots.every = 1 if snapshots else 10_000
     names = {"primary": scenario.process("primary").name}
     names["other"] = "a1" if names["primary"] == "a2" else "a2"
     for command in f"2, {script}, 8".format(**names).split(", "):

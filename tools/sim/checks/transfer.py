@@ -98,7 +98,7 @@ def _compact_logs(sim: FaultContext, phase: MinorityPhase, nodes: list[SimNode],
         for node in nodes:
             is_due = sim.checker.last_applied > missed + sim.options.engine.tail_kept
             node.snapshot_padding = padding
-            node.replica.snapshot_every = 1 if is_due and not is_compacted(node) else NEVER
+            node.replica.snapshots.every = 1 if is_due and not is_compacted(node) else NEVER
         for number in range(10 if sim.checker.last_applied < missed + 100 else 0):
             note = AddAuditEntry(
                 request_id=sim.request_id("note"), action="note", target="", outcome=""
@@ -111,7 +111,7 @@ def _compact_logs(sim: FaultContext, phase: MinorityPhase, nodes: list[SimNode],
     ):
         phase.failures.append("healthy nodes did not compact their logs")
     for node in nodes:
-        node.replica.snapshot_every = NEVER
+        node.replica.snapshots.every = NEVER
     return not phase.failed
 
 

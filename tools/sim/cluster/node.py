@@ -23,7 +23,8 @@ from coord.interfaces import NodeMs
 from coord.node.coordinator import BARRIER_BIT
 from coord.node.leader.proposer import Origin
 from coord.node.leader.reads import READ_BIT, Reads
-from coord.node.replica import Replica, SnapshotJob
+from coord.node.replica import Replica
+from coord.node.snapshots import SnapshotJob
 from coord.node.vouching.exchange import Acks
 from coord.node.vouching.slow_disks import SlowDisks
 from coord.node.waiters import Waiters
@@ -491,9 +492,9 @@ class SimNode:
             try:
                 self.engine.save(image)
             except CoordError:
-                self.replica.snapshot_failed()
+                self.replica.snapshots.on_failed()
             else:
-                self.replica.snapshot_saved(image.index)
+                self.replica.snapshots.on_saved(image.index)
 
         self._later(self.sync_ms * self._rng.between(1, 5), write)
 
@@ -587,7 +588,7 @@ class SimNode:
         def time_out() -> None:
             if self._callbacks.get(request_id) is callback:
                 del self._callbacks[request_id]
-                callback(self.replica.give_up(request_id))
+                callback(self.replica.link.give_up(request_id))
 
         self._handle(propose)
 

@@ -12,6 +12,7 @@ from coord.core.vouching import Consents
 from coord.engine.raft.stepper import Stepper
 from coord.errors import CoordError
 from coord.node.heartbeats import HeartbeatBuffer
+from coord.node.leader_link import LeaderLink
 from coord.node.pending import PendingRequests, no_majority
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
@@ -184,7 +185,7 @@ def unknown_is_closed(patches: Patches) -> None:
         if session in self.state.handles:
             original(self, session, *args)
         else:
-            self._unknown_sessions.append(session)
+            self.link.unknown_sessions.append(session)
 
     patches.wrap(Replica, "heartbeat", heartbeat)
 
@@ -211,11 +212,13 @@ def sent_before_synced(patches: Patches) -> None:
 def no_leader_means_unchanged(patches: Patches) -> None:
     """A timeout claims that nothing was changed whenever the node knows no leader."""
 
-    def give_up(original: Callable[..., CoordError], self: Replica, request_id: str) -> CoordError:
+    def give_up(
+        original: Callable[..., CoordError], self: LeaderLink, request_id: str
+    ) -> CoordError:
         error = original(self, request_id)
-        return error if self._leader_name else no_majority(self.name)
+        return error if self.leader_name else no_majority(self._name)
 
-    patches.wrap(Replica, "give_up", give_up)
+    patches.wrap(LeaderLink, "give_up", give_up)
 
 
 @mutant(

@@ -141,11 +141,11 @@ class GrowthNode:
 
     async def take_snapshot(self) -> None:
         """Take a snapshot and wait for it."""
-        last = self.replica.snapshot_index
-        self.replica.snapshot_every = 1
+        last = self.replica.snapshots.index
+        self.replica.snapshots.every = 1
         await self.coordinator.read_barrier(commits=True)
-        self.replica.snapshot_every = NEVER
-        await until(lambda: self.replica.snapshot_index > last)
+        self.replica.snapshots.every = NEVER
+        await until(lambda: self.replica.snapshots.index > last)
 
     def measure_apply_us(self) -> float:
         """Measure the CPU time to apply one failover (session end and grant) to a state copy."""
@@ -236,8 +236,8 @@ async def measure_growth(node: GrowthNode, sessions: int) -> dict[str, float]:
         await node.fill(sessions)
         # Wait for the snapshots that filling triggered, then prevent further ones.
         replica = node.replica
-        await until(lambda: node.state.applied - replica.snapshot_index < replica.snapshot_every)
-        replica.snapshot_every = NEVER
+        await until(lambda: node.state.applied - replica.snapshots.index < replica.snapshots.every)
+        replica.snapshots.every = NEVER
         await node.send_heartbeats(1)
         used_ms = -time.process_time() * 1000
         await node.send_heartbeats(2)
