@@ -42,6 +42,7 @@ from coord.net.addresses import split_host_port
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.threads import DiskHangs, Worker, stop_threads
+from coord.node.waiters import Waiters
 from coord.server.member.shared_ids import SharedIds
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.notifications.notifier import Notifier
@@ -361,11 +362,13 @@ def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEng
             fsync=config.storage.fsync,
         ),
     )
+    waiters = Waiters()
     replica = Replica(
         name=name,
         engine=engine,
         clock=parts.clock,
         settings=config.settings,
+        acknowledge=waiters.acknowledge_vouched,
         groups=[
             Group(name=group, spec=spec, slots=(Slot(),) * spec.slots)
             for group, spec in fitting(config.groups)
@@ -375,15 +378,16 @@ def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEng
         receipt_key=parts.rng.token(KEY_BYTES),
         addresses={node.name: node.api for node in config.nodes},
         incarnation=peers.hello.incarnation,
+        timeout_factor=config.timing.timeout_factor,
     )
     coordinator = Coordinator(
         replica=replica,
+        waiters=waiters,
         engine=engine,
         links=parts,
         rng=parts.rng,
         initial_roster=peers.initial_roster,
         build_report=partial(_build_report, parts, started_ms=parts.clock.node_ms()),
-        timeout_factor=config.timing.timeout_factor,
     )
     return coordinator, replica, engine
 

@@ -6,6 +6,7 @@
     leader_link   sends what this node has buffered to the leader
     heartbeats    buffers heartbeats on their way into the log
     pending       resends requests and read barriers until they are answered
+    reporter      exchanges status reports with the other nodes
     waiters       delivers applied events to member streams and waiting calls
     forwarding    forwards API calls to the leader
     outages       tells which sessions have been silent since an outage of the nodes

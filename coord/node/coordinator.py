@@ -7,10 +7,10 @@ batches grow with the load.
 
 import asyncio
 import logging
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from math import ceil
 from typing import Protocol
 
@@ -34,10 +34,8 @@ from coord.engine.interface import (
 from coord.errors import CoordError, Unavailable
 from coord.interfaces import RandomSource
 from coord.node.apply_monitor import CHECK_MS, ApplyMonitor, PeerProgress, fallen_behind
-from coord.node.clock_log import ClockLog
 from coord.node.cluster_clock import ClusterClock
 from coord.node.disk_warnings import describe_awaited
-from coord.node.fitness import Fitness
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.health_log import HealthLog
 from coord.node.interface import Header, MemberFacts, MemberStream
@@ -47,10 +45,9 @@ from coord.node.outages import Outages
 from coord.node.pending import no_majority, not_leader, outcome_unknown
 from coord.node.receipts import Shown
 from coord.node.replica import CHECKPOINT_TOKEN, Effects, Replica
-from coord.node.report_position import ReportPosition
+from coord.node.reporter import NodeReporter
 from coord.node.snapshots import SnapshotJob
 from coord.node.state_check import StateCheck
-from coord.node.status import NodeReports, fill_report
 from coord.node.taken import check_taken
 from coord.node.threads import Worker, stop_threads
 from coord.node.waiters import Waiters
@@ -63,14 +60,7 @@ from coord.wire.states import encode_state
 
 log = logging.getLogger("coord.node")
 
-REPORT_EVERY_MS = 1000
-REPORT_GAP_MS = 100
-"""The minimum interval between node reports, for those that are sent early."""
-CALM_REPORTS = 4
-"""A busy leader stays so for this many reports, in which the members that have waited can renew."""
 QUORUM_CHECK_S = 0.5
-HANDOVERS_KEPT = 8
-"""More than a node can make between two reports."""
 NOT_STARTED = EngineStatus(
     role=RaftRole.FOLLOWER,
     leader=None,
@@ -149,12 +139,12 @@ class Coordinator:
         self,
         *,
         replica: Replica,
+        waiters: Waiters,
         engine: Engine,
         links: Links,
         rng: RandomSource,
         initial_roster: Callable[[], Roster],
         build_report: Callable[[], peer_pb2.NodeReport],
-        timeout_factor: float = 1,
     ) -> None:
         """`initial_roster` returns the cluster configuration to use until the state has one.
         `build_report` returns this node's report, without the fields that come from the engine."""
@@ -162,23 +152,13 @@ class Coordinator:
         self._engine = engine
         self._links = links
         self._rng = rng
-        self._initial_roster = initial_roster
-        self._build_report = build_report
-        self._waiters = Waiters()
+        self._send = partial(_send_message, links)
+        self._roster = partial(_current_roster, replica, initial_roster)
+        self._waiters = waiters
         """This node's member streams, and the calls that wait for a step's result."""
-        replica.vouching.acknowledge = self._waiters.acknowledge_vouched
         self._listeners: list[Listener] = []
         """They get the events of the applied entries, in the order of the log."""
-        self._reports = NodeReports(lambda: [node.name for node in self.roster.nodes])
-        """The latest report of each running node."""
-        self._report_due = asyncio.Event()
-        """Set when the peers need a report before the next periodic one."""
-        self._position = ReportPosition(replica.digests)
-        """Chooses the log index whose digest the next report has."""
-        self._clock_log = ClockLog()
         self._health_log = HealthLog()
-        self._fitness = Fitness(replica.leader)
-        """Which standbys are unfit to serve clients, according to the leader."""
         self._forwarder = Forwarder(self._send, lambda: self.leading)
         """The calls that are on their way to the leader, or that this node serves as leader."""
         self._saving: set[asyncio.Task[None]] = set()
@@ -192,25 +172,24 @@ class Coordinator:
             self,
             self._snapshot_thread,
             add_checkpoint=self._add_checkpoint,
-            send_report=lambda: self._send_report(self._others),
+            send_report=lambda: self._reporter.send(),
+        )
+        self._reporter = NodeReporter(
+            replica,
+            waiters,
+            self.state_check,
+            self._health_log,
+            self._roster,
+            build_report,
+            self._send,
         )
         self.apply_monitor = ApplyMonitor(scaled(CHECK_MS))
-        self.timeout_factor = replica.leader.context.timeout_factor = timeout_factor
-        self.draining = False
-        """Whether the node is shutting down, which its reports say. It is never reset."""
-        self._handover_terms: deque[int] = deque(maxlen=HANDOVERS_KEPT)
-        """The latest Raft terms in which this node began to hand over its leadership."""
+        self.timeout_factor = replica.leader.context.timeout_factor
         self.waiting_for: tuple[NodeName, ...] = ()
         """The nodes that must connect before this one can start. Empty once it runs."""
-        self._waiting: dict[NodeName, peer_pb2.NodeReport] = {}
-        """The reports of the nodes that wait to start, which may include this one. An entry ends
-        with that node's first ordinary report, or with its connection."""
         self._quorum_seen_s: float | None = None
         """When a majority was last heard, on the event loop's clock. None: not since the start."""
         self._outages = Outages(replica, shortest_ms=2000 * scaled(QUORUM_CHECK_S))
-        self._calm_reports = CALM_REPORTS
-        """How many reports in a row found neither this node nor most nodes busy with members. The
-        leader counts as busy while that is below CALM_REPORTS."""
         self._started = False
         """Whether `run` has begun. Until then no step runs, and no ordinary report is sent."""
 
@@ -235,16 +214,16 @@ class Coordinator:
                 self._handle_peer_message(peer, message)
                 return True
             case "waiting":
-                self._waiting[peer] = message.waiting
+                self._reporter.waiting[peer] = message.waiting
                 return True
             case "node_report" if not self._started:
-                self._add_report(peer, message.node_report)  # No step would handle it yet.
+                self._reporter.add(peer, message.node_report)  # No step would handle it yet.
             case "node_report" if self._is_routine(message.node_report):
                 self._replica.observe_report(peer, message.node_report)
                 self._handle_peer_message(peer, message)
                 return True
             case "node_report":
-                self._reports.add(peer, message.node_report)  # A step may wait for a hung disk.
+                self._reporter.store(peer, message.node_report)  # A step may wait for a hung disk.
         return False
 
     def _is_routine(self, report: peer_pb2.NodeReport) -> bool:
@@ -259,13 +238,13 @@ class Coordinator:
         log.info("connected to node", extra={"peer": peer})
         self._replica.connected(peer)
         if self._started:
-            self._send_report([peer])
+            self._reporter.send([peer])
         self._wake.set()
 
     def disconnected(self, peer: NodeName) -> None:
         log.warning("lost the connection to node", extra={"peer": peer})
         self._replica.disconnected(peer)
-        self._waiting.pop(peer, None)
+        self._reporter.waiting.pop(peer, None)
         self._forwarder.on_disconnect(peer)
         self._wake.set()
 
@@ -275,7 +254,7 @@ class Coordinator:
         """Drives the node until cancelled. Any exception means that the process must stop."""
         loop = asyncio.get_running_loop()
         self._started, self.waiting_for = True, ()
-        reporting = loop.create_task(self._report_periodically())
+        reporting = loop.create_task(self._reporter.run())
         watching = loop.create_task(self._watch_quorum())
         checking = loop.create_task(self.state_check.run())
         checking.add_done_callback(lambda _: self._wake.set())
@@ -355,13 +334,7 @@ class Coordinator:
                 self._note_quorum()
             for listener in tuple(self._listeners):
                 listener(effects.events)
-        if effects.fitness_changed:
-            self._report_due.set()
-        if effects.checkpoint is not None:
-            self.state_check.submit(effects.checkpoint)
-            self._position.on_checkpoint((effects.checkpoint.applied, effects.checkpoint.digest))
-        if self._position.answer_is_due(asyncio.get_running_loop().time()):
-            self._send_report(self._others)
+        self._reporter.on_step(effects)
         if effects.snapshot_job is not None:
             task = asyncio.get_running_loop().create_task(self._save_snapshot(effects.snapshot_job))
             self._saving.add(task)
@@ -383,37 +356,7 @@ class Coordinator:
         else:
             self._replica.snapshots.on_saved(job.index)
 
-    # ---- node reports and other peer messages ----
-
-    async def _report_periodically(self) -> None:
-        loop, due = asyncio.get_running_loop(), self._report_due
-        while True:
-            due.clear()
-            self._send_report(self._others)
-            sent_s, wait_ms = loop.time(), REPORT_EVERY_MS - REPORT_GAP_MS
-            timer = loop.call_later((wait_ms + until_multiple_ms(REPORT_GAP_MS)) / 1000, due.set)
-            try:
-                await due.wait()
-            finally:
-                timer.cancel()
-            if (early_s := sent_s + REPORT_GAP_MS / 1000 - loop.time()) > 0:
-                await asyncio.sleep(early_s)
-
-    def _send_report(self, peers: Sequence[NodeName]) -> None:
-        message = peer_pb2.NodeMessage(node_report=self.report())
-        self._position.add_to_report(message.node_report, asyncio.get_running_loop().time())
-        self._add_report(self.name, message.node_report)
-        self._health_log.note_receipts(message.node_report)
-        self._health_log.note_disk(message.node_report, asyncio.get_running_loop().time())
-        for peer in peers:
-            self._send(peer, message)
-
-    def _add_report(self, node: NodeName, report: peer_pb2.NodeReport) -> None:
-        self._waiting.pop(node, None)
-        self._reports.add(node, report)
-        self._clock_log.add(node, report)
-        if self._started:  # Earlier reports are queued, and arrive here a second time.
-            self.state_check.on_report(report)
+    # ---- the majority, checkpoints and peer messages ----
 
     async def _watch_quorum(self) -> None:
         while True:
@@ -431,28 +374,7 @@ class Coordinator:
     def report_waiting(self, missing: tuple[NodeName, ...]) -> None:
         """Before `run`: tells the connected nodes that this one waits for those `missing`."""
         self.waiting_for = missing
-        report = self._waiting[self.name] = self._build_report()
-        report.node, report.role = self.name, "waiting"
-        report.waiting_for.extend(missing)
-        for peer in self._others:
-            self._send(peer, peer_pb2.NodeMessage(waiting=report))
-
-    def report(self) -> peer_pb2.NodeReport:
-        report = fill_report(self._build_report(), self.status(), self._replica.leases, self.state)
-        report.node = self.name
-        busy = [one.busy_with_members for one in self.nodes()]
-        is_busy = report.busy_with_members or 2 * sum(busy) > len(busy)
-        self._calm_reports = 0 if is_busy else self._calm_reports + 1
-        self._replica.leader.context.busy = self._calm_reports < CALM_REPORTS
-        self._replica.add_to_report(report)
-        report.stopping = self.draining
-        report.handover_terms.extend(self._handover_terms)
-        report.streams = len(self._waiters.streams)
-        self.state_check.add_to_report(report)
-        self.cluster_clock.add_to_report(report)
-        if report.role == RaftRole.LEADER.value:
-            self._fitness.publish(self.state, report)
-        return report
+        self._reporter.send_waiting(missing)
 
     def compare_state(self) -> None:
         self.state_check.request()
@@ -464,9 +386,7 @@ class Coordinator:
     def _handle_peer_message(self, peer: NodeName, message: peer_pb2.NodeMessage) -> None:
         match message.WhichOneof("kind"):
             case "node_report":
-                self._add_report(peer, message.node_report)
-                self._fitness.receive(message.node_report)
-                self._position.on_report(message.node_report, asyncio.get_running_loop().time())
+                self._reporter.receive(peer, message.node_report)
             case "call":
                 self._forwarder.handle_call(peer, message.call)
             case "answered":
@@ -497,9 +417,6 @@ class Coordinator:
             leader, self._new_token(), method, request, actor, timeout_ms
         )
 
-    def _send(self, peer: NodeName, message: peer_pb2.NodeMessage) -> bool:
-        return self._links.send(peer, peer_pb2.Envelope(node_message=message))
-
     def _new_token(self) -> int:
         return BARRIER_BIT | int.from_bytes(self._rng.token(7), "big")
 
@@ -519,11 +436,11 @@ class Coordinator:
 
     @property
     def roster(self) -> Roster:
-        return self.state.roster if self.state.roster.epoch else self._initial_roster()
+        return self._roster()
 
     @property
-    def _others(self) -> list[NodeName]:
-        return [node.name for node in self.roster.nodes if node.name != self.name]
+    def draining(self) -> bool:
+        return self._reporter.draining
 
     @property
     def leading(self) -> bool:
@@ -532,13 +449,7 @@ class Coordinator:
         )
 
     def status(self) -> EngineStatus:
-        if not self._started:
-            return NOT_STARTED
-        status, vouching = self._engine.status(), self._replica.vouching
-        if disks := vouching.awaited_disks():
-            knows = vouching.knows_primaries(self.state)
-            return replace(status, awaited_disks=disks, knows_primaries=knows)
-        return status
+        return self._replica.status() if self._started else NOT_STARTED
 
     def _describe_awaited(self) -> str:
         return describe_awaited(self.status().awaited_disks)
@@ -559,23 +470,23 @@ class Coordinator:
             self._wake.set()
 
     def nodes(self) -> Sequence[peer_pb2.NodeReport]:
-        return self._reports.all()
+        return self._reporter.all()
 
     def nodes_silent_ms(self) -> dict[NodeName, int]:
-        return self._reports.silent_ms()
+        return self._reporter.silent_ms()
 
     def waiting_nodes(self) -> Sequence[peer_pb2.NodeReport]:
-        return list(self._waiting.values())
+        return list(self._reporter.waiting.values())
 
     def is_at_rest(self) -> bool:
-        return self.state.applied >= self._reports.highest_applied and self._engine.is_idle()
+        return self.state.applied >= self._reporter.highest_applied and self._engine.is_idle()
 
     def check_progress(self) -> None:
         applied = self._replica.state.applied
         if applied != self.apply_monitor.applied or self.is_at_rest():  # No peer's report matters.
             self.apply_monitor.check(applied, (), peers_needed=0, sync_ms=0)
             return
-        voters, ages_ms = {name for name, _ in self.roster.voters}, self._reports.silent_ms()
+        voters, ages_ms = {name for name, _ in self.roster.voters}, self._reporter.silent_ms()
         status = self.status()
         # While commits wait for disks, a peer is ahead only if it has got on without this node.
         logged = status.last_index if status.awaited_disks else 0
@@ -588,7 +499,7 @@ class Coordinator:
                 ages_ms[name],
                 name in voters,
             )
-            for report in self._reports.all()
+            for report in self._reporter.all()
             if (name := NodeName(report.node)) != self.name and name in ages_ms
         ]
         needed = len(voters) // 2 + (self.name not in voters)
@@ -611,7 +522,7 @@ class Coordinator:
         return facts
 
     def is_unfit(self, session: Handle) -> bool:
-        return self._fitness.is_unfit(self.state, session)
+        return self._reporter.fitness.is_unfit(self.state, session)
 
     def is_unheard(self, session: Session) -> bool:
         if not self._outages.is_overdue(session):
@@ -729,7 +640,8 @@ class Coordinator:
         if self._deliver_drill(session, kind, duration_ms, drill_id):
             return True
         drill = {"handle": session, "kind": kind, "duration_ms": duration_ms, "drill_id": drill_id}
-        sent = [self._send(peer, peer_pb2.NodeMessage(drill=drill)) for peer in self._others]
+        message = peer_pb2.NodeMessage(drill=drill)
+        sent = [self._send(peer, message) for peer in self._reporter.peers]
         return any(sent)
 
     def _deliver_drill(self, handle: Handle, kind: str, duration_ms: int, drill_id: str) -> bool:
@@ -743,8 +655,8 @@ class Coordinator:
     def transfer_leadership(self, to: NodeName | None) -> bool:
         self._wake.set()
         term, has_begun = self.header().raft_term, self._engine.transfer_leadership(to)
-        if has_begun and term not in self._handover_terms:
-            self._handover_terms.append(term)
+        if has_begun and term not in self._reporter.handover_terms:
+            self._reporter.handover_terms.append(term)
         return has_begun
 
     # ---- shutdown ----
@@ -752,15 +664,15 @@ class Coordinator:
     async def drain(self, *, timeout_ms: int = 2_000) -> None:
         """Transfers Raft leadership, if a peer can take it. The node keeps serving, and its servers
         redirect the members to other nodes."""
-        self.draining = True
-        if self.status().role is RaftRole.LEADER and self._others:
+        self._reporter.draining = True
+        if self.status().role is RaftRole.LEADER and self._reporter.peers:
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_ms / 1000):
                     while self.status().role is RaftRole.LEADER:
                         self.transfer_leadership(None)
                         await asyncio.sleep(0.02)
         if self._started:
-            self._send_report(self._others)
+            self._reporter.send()
 
     def close(self) -> None:
         """Stops the threads. Call it after `run` has ended. Raises DiskHangs."""
@@ -768,3 +680,11 @@ class Coordinator:
         for task in self._saving:
             task.cancel()
         stop_threads(self._journal_thread, self._snapshot_thread)
+
+
+def _send_message(links: Links, peer: NodeName, message: peer_pb2.NodeMessage) -> bool:
+    return links.send(peer, peer_pb2.Envelope(node_message=message))
+
+
+def _current_roster(replica: Replica, initial: Callable[[], Roster]) -> Roster:
+    return replica.state.roster if replica.state.roster.epoch else initial()

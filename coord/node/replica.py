@@ -13,7 +13,7 @@ from any of the three means that the process must stop.
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import ceil, inf
 
 from coord.core.events import Answered, Ended, Event, Opened, Passed, Renewed
@@ -24,7 +24,14 @@ from coord.core.levels import FEATURE_LEVEL
 from coord.core.planning.ranking import Report
 from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Group, Outcome, Settings, State
-from coord.engine.interface import COMMIT_WAIT_SHARE, Engine, Entry, Ready, StateSnapshot
+from coord.engine.interface import (
+    COMMIT_WAIT_SHARE,
+    Engine,
+    EngineStatus,
+    Entry,
+    Ready,
+    StateSnapshot,
+)
 from coord.errors import (
     BrokenInvariant,
     ConfigError,
@@ -44,7 +51,7 @@ from coord.node.pending import PendingRequests
 from coord.node.request_series import RequestSeries
 from coord.node.snapshots import SnapshotJob, Snapshots
 from coord.node.taken import is_urgent
-from coord.node.vouching.exchange import Exchange
+from coord.node.vouching.exchange import Acks, Exchange
 from coord.store.v1 import peer_pb2
 from coord.wire.commands import decode_command, encode_command
 from coord.wire.states import decode_state
@@ -96,12 +103,14 @@ class Replica:
         engine: Engine,
         clock: Clock,
         settings: Settings,
+        acknowledge: Callable[[Acks], None],
         groups: Sequence[Group] = (),
         snapshot_every: int = 50_000,
         cluster_uid: str = "",
         receipt_key: bytes = b"",
         addresses: Mapping[NodeName, str] | None = None,
         incarnation: bytes = b"",
+        timeout_factor: float = 1,
     ) -> None:
         self.name = name
         self.state = State()
@@ -109,19 +118,21 @@ class Replica:
         self.leases = LeaseClock(clock.node_ms())
         """When each live session's last renewal reached this node's log. Not replicated."""
         self.cluster_clock = ClusterClock(name, clock)
+        self.vouching = Exchange(
+            name, engine, clock, acknowledge, self._record_vouched, incarnation, receipt_key
+        )
+        """The only part that answers peers and members during a sync."""
         self.leader = Leader(
             engine,
             self.leases,
             settings,
             tuple(groups),
             self.cluster_clock,
+            self.vouching.check_expiries,
             cluster_uid,
             receipt_key,
+            timeout_factor,
         )
-        self.vouching = Exchange(name, engine, clock, incarnation=incarnation, seed=receipt_key)
-        """The only part that answers peers and members during a sync."""
-        self.vouching.on_vouched = self._record_vouched
-        self.leader.context.check_expiries = self.vouching.check_expiries
         self.addresses = NodeAddresses(name, addresses or {}, engine)
         self.receipts = receipts.Receipts(self.addresses.own, seed=receipt_key)
         self._engine = engine
@@ -293,6 +304,13 @@ class Replica:
     def examine_receipt(self, shown: receipts.Shown) -> bool:
         """Returns True if a step should follow now."""
         return self.receipts.examine(self.state, shown, self._now_ms())
+
+    def status(self) -> EngineStatus:
+        status = self._engine.status()
+        if disks := self.vouching.awaited_disks():
+            knows = self.vouching.knows_primaries(self.state)
+            return replace(status, awaited_disks=disks, knows_primaries=knows)
+        return status
 
     def add_to_report(self, report: peer_pb2.NodeReport) -> None:
         report.snapshot_problem = self.snapshots.problem

@@ -95,11 +95,11 @@ async def test_engine_and_replica_run_with_the_configured_values(parts, fsync):
         await until(
             lambda: node.coordinator.leading and node.coordinator.state.settings.cluster_uid
         )
-        state, report = node.coordinator.state, node.coordinator.report()
+        state, report = node.coordinator.state, node.coordinator._reporter.build()
     settings = parts.SyncObjEngine.call_args.kwargs["settings"]
     assert (settings.election_min_ms, settings.election_max_ms) == (160, 480)
     assert (settings.append_period_ms, settings.fsync) == (40, fsync)
-    assert parts.made["Replica"].snapshot_every == 77
+    assert parts.made["Replica"].snapshots.every == 77
     assert state.settings == replace(config.settings, cluster_uid=state.settings.cluster_uid)
     assert state.groups["workers"].spec == dict(config.groups)["workers"]
     own = config.node("n1")
@@ -199,7 +199,7 @@ async def test_a_reload_and_the_report_reach_every_part(parts, file):
     async with await wiring.start_node(config, "n1", load_config=load, file=file) as node:
         node.reload()
         await until(lambda: (parts.monitor.reloaded if file else load).called)
-        report = node.coordinator.report()
+        report = node.coordinator._reporter.build()
     credentials = parts.made["NodeCredentials"]
     parts.NodeCredentials.assert_called_once_with(config, "n1", parts.made["Authorizer"], load)
     assert (credentials.reload.call_count, parts.monitor.reloaded.call_count) == (1, bool(file))

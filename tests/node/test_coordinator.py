@@ -26,7 +26,7 @@ from coord.errors import (
     Unavailable,
 )
 from coord.node import coordinator as module
-from coord.node import state_check
+from coord.node import reporter, state_check
 from coord.node.batch_window import CONCURRENT_MIN
 from coord.node.coordinator import BARRIER_BIT, Coordinator, Wakeup
 from coord.node.interface import Header
@@ -53,17 +53,17 @@ class Node(Stepped):
     """Its clock stands still and it takes no idle steps, so only input makes it step."""
 
     def __init__(self, **options):
-        super().__init__()
+        super().__init__(**options)
         self.messages, self.reachable, self.task = [], {"n2", "n3"}, None
         self.replica.leases.tick_ms = lambda: 99_000
         self.coordinator = Coordinator(
             replica=self.replica,
+            waiters=self.waiters,
             engine=self.engine,
             links=self,
             rng=LcgRandom(1),
             initial_roster=lambda: initial_roster(NAMES),
             build_report=lambda: NodeReport(zone="z"),
-            **options,
         )
 
     def send(self, peer, envelope, flush=False):
@@ -104,8 +104,8 @@ class Node(Stepped):
 
 @pytest.fixture
 async def idle(monkeypatch):
-    monkeypatch.setattr(module, "REPORT_EVERY_MS", 999_000)
-    monkeypatch.setattr(module, "REPORT_GAP_MS", 1)
+    monkeypatch.setattr(reporter, "REPORT_EVERY_MS", 999_000)
+    monkeypatch.setattr(reporter, "REPORT_GAP_MS", 1)
     monkeypatch.setattr("coord.node.replica.IDLE_STEP_MS", 99_000)
     node, before = Node(), asyncio.all_tasks()
     yield node
@@ -539,15 +539,15 @@ async def test_a_leader_announces_an_unfit_member_at_once(leader):
 
 
 async def test_reports_repeat_without_a_cause(idle, monkeypatch):
-    monkeypatch.setattr(module, "REPORT_EVERY_MS", 10)
+    monkeypatch.setattr(reporter, "REPORT_EVERY_MS", 10)
     await idle.start()
     await until(lambda: len(idle.sent_of("node_report")) >= 6)
     assert all(one != two for (one, _), (two, _) in pairwise(idle.sent_of("node_report")))
 
 
 async def test_reports_that_are_always_due_keep_their_gap(idle, monkeypatch):
-    monkeypatch.setattr(module, "REPORT_EVERY_MS", 0)
-    monkeypatch.setattr(module, "REPORT_GAP_MS", 30)
+    monkeypatch.setattr(reporter, "REPORT_EVERY_MS", 0)
+    monkeypatch.setattr(reporter, "REPORT_GAP_MS", 30)
     started_s = asyncio.get_running_loop().time()
     await idle.start()
     await until(lambda: len(idle.sent_of("node_report")) >= 6)

@@ -48,8 +48,15 @@ class Node(Log):
     def __init__(self, groups=(), uid="", settings=SETTINGS, **spec):
         self.engine, self.leases, self.now_ms = ScriptedEngine(), LeaseClock(0), 10_000
         clock = ClusterClock("n1", SimpleNamespace(engine_s=lambda: 0, wall_ms=lambda: WALL_MS))
-        self.leader = Leader(self.engine, self.leases, settings, groups, clock, uid)
-        self.leader.context.check_expiries = lambda state, due: set(dict(due))
+        self.leader = Leader(
+            self.engine,
+            self.leases,
+            settings,
+            groups,
+            clock,
+            lambda state, due: set(dict(due)),
+            uid,
+        )
         super().__init__(**spec)
 
     def below_level(self, level):

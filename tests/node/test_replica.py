@@ -266,6 +266,7 @@ def test_a_node_refuses_another_cluster_but_follows_the_clusters_drift(replicas)
             engine=make_engine(replicas, leader),
             clock=replicas.clock,
             settings=replace(settings, **wrong),
+            acknowledge=list,
         )
         if "cluster_id" in wrong:
             with pytest.raises(ConfigError):

@@ -218,7 +218,9 @@ def test_a_restarted_node_does_not_use_its_earlier_poll_numbers():
     cluster = Cluster()
     node, polls = cluster.near, []
     for seed in (b"first process", b"second process"):
-        exchange = Exchange(node.name, node.engine, cluster.clock, incarnation=b"", seed=seed)
+        exchange = Exchange(
+            node.name, node.engine, cluster.clock, list, list, incarnation=b"", seed=seed
+        )
         exchange.follow(state := node.replica.state)
         exchange.add_heartbeat(state, cluster.handle, 99, NO_REPORT, ())
         exchange.tick(state, sync_running_ms=1000)

@@ -72,7 +72,7 @@ SOURCES = (
     "coord/node/leader",
     *_modules("node", "apply_monitor cluster_clock coordinator findings freshness heartbeats"),
     *_modules("node", "leader_link pending replay replica request_series snapshots"),
-    *_modules("node", "state_check taken waiters"),
+    *_modules("node", "reporter state_check taken waiters"),
     *_modules("daemon", "join_guard quarantine wiring"),
 )
 
@@ -91,7 +91,7 @@ EXCUSED = (
     *_modules("core", "audit availability evidence history invariants renewal_times slo warnings"),
     *_modules("core/planning", "downtime explain failsafe_status"),
     *_modules("node", "absences client_certificates clock_log disk_warnings health_log"),
-    *_modules("node", "outages report_position status"),
+    *_modules("node", "outages report_position"),
     "coord/agent/databases/**/checks",
     # These say when to ask for a move, which the rules in SOURCES then decide.
     *_modules("core", "restarts schedule time_windows"),

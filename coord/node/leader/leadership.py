@@ -124,7 +124,7 @@ class LeaderContext:
     renewals: RenewalTimes = field(default_factory=RenewalTimes)
     """Every node takes these from the log, so that a new leader can date an earlier outage. The
     replica replaces them when it loads a snapshot."""
-    timeout_factor: float = 1
+    timeout_factor: float
     """`config.Timing.timeout_factor`."""
     busy: bool = False
     """Whether this node, or most nodes, can hardly keep up with the members. It is set with each
@@ -132,8 +132,8 @@ class LeaderContext:
     proposed_ms: int = 0
     """When this node last proposed heartbeats, on the engine's clock. While `busy`, the next
     batch is not due until 4/3 of a window later."""
-    check_expiries: Callable[[State, Sequence[Expiry]], set[Handle]] = lambda state, due: set()
-    """Returns the sessions whose expiry has the nodes' consent. The replica sets it."""
+    check_expiries: Callable[[State, Sequence[Expiry]], set[Handle]]
+    """Returns the sessions whose expiry has the nodes' consent."""
     new_planner: Callable[[State, MonoMs, FormerWaits], Planner] = Planner
     """The simulator substitutes a planner that checks each decision."""
 

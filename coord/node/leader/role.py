@@ -1,6 +1,6 @@
 """Begins and ends this node's leaderships, and passes the node's input to the current one."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from coord.core.events import (
     Event,
@@ -15,6 +15,7 @@ from coord.core.planning.ranking import Probe, Report
 from coord.core.planning.router_reports import RouterReports
 from coord.core.planning.view import View
 from coord.core.state import Group, Settings, State
+from coord.core.vouching import Expiry
 from coord.engine.interface import Engine, LeaderStatus
 from coord.node.cluster_clock import ClusterClock
 from coord.node.interface import MemberFacts
@@ -46,8 +47,10 @@ class Leader:
         settings: Settings,
         groups: tuple[Group, ...],
         clock: ClusterClock,
+        check_expiries: Callable[[State, Sequence[Expiry]], set[Handle]],
         cluster_uid: str = "",
         receipt_key: bytes = b"",
+        timeout_factor: float = 1,
     ) -> None:
         """`cluster_uid` and `receipt_key` are random, and proposed if the cluster has none."""
         proposer = Proposer(engine)
@@ -58,6 +61,8 @@ class Leader:
             proposer=proposer,
             levels=LevelRaiser(engine, proposer, cluster_uid, receipt_key),
             rollback=RollbackCheck(proposer, clock, receipt_key),
+            timeout_factor=timeout_factor,
+            check_expiries=check_expiries,
         )
         """All state that outlives a leadership."""
         self._leadership: Leadership | None = None

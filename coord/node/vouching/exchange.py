@@ -50,7 +50,14 @@ class Exchange:
     """One node's part in vouching. Times are ms of `Clock.node_ms` since its creation."""
 
     def __init__(
-        self, name: NodeName, engine: Engine, clock: Clock, *, incarnation: bytes, seed: bytes
+        self,
+        name: NodeName,
+        engine: Engine,
+        clock: Clock,
+        acknowledge: Callable[[Acks], None],
+        on_vouched: Callable[[Sequence[Handle]], None],
+        incarnation: bytes,
+        seed: bytes,
     ) -> None:
         """`incarnation`: the id of this node's data directory. `seed`: random, for each process."""
         self._name = name
@@ -58,9 +65,9 @@ class Exchange:
         self._engine = engine
         self._clock = clock
         self._origin_ms = clock.node_ms()
-        self.acknowledge: Callable[[Acks], None] = lambda acks: None
+        self._acknowledge = acknowledge
         """Gets the heartbeats of this node's members for which a majority has vouched."""
-        self.on_vouched: Callable[[Sequence[Handle]], None] = lambda handles: None
+        self._on_vouched = on_vouched
         """Gets the sessions for which this node has vouched."""
         self.outbox: list[tuple[NodeName, peer_pb2.NodeMessage]] = []
         """Messages to send without a sync."""
@@ -235,14 +242,14 @@ class Exchange:
             if self.voter.vouch(state, log, request, now_ms):
                 self.reports.keep(beat)
                 handles.append(request.handle)
-        self.on_vouched(handles)
+        self._on_vouched(handles)
         return handles
 
     def _count(self, node: NodeName, number: int, handles: Sequence[Handle]) -> None:
         if (poll := self._polls.get(number)) and (acks := poll.count(node, handles)):
             if not poll.sequences:
                 del self._polls[number]
-            self.acknowledge(acks)
+            self._acknowledge(acks)
 
     def _read_tail(self, state: State) -> _Tail:
         if self._tail is None:

@@ -17,6 +17,7 @@ from coord.errors import Unavailable
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
 from coord.node.request_series import RequestSeries
+from coord.node.waiters import Waiters
 from coord.server.serve import start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemRandomSource
@@ -56,11 +57,13 @@ class Node:
             disk=MemoryDisk(),
             settings=EngineSettings(),
         )
+        waiters = Waiters()
         replica = Replica(
             name=name,
             engine=self.engine,
             clock=cluster.clock,
             settings=Settings(cluster_id="test"),
+            acknowledge=waiters.acknowledge_vouched,
             groups=[Group(name="g", slots=(Slot(),))],
         )
         # On a paused clock, any requests would form a series, and the wait for the next never end.
@@ -68,6 +71,7 @@ class Node:
         replica.start()
         self.coordinator = Coordinator(
             replica=replica,
+            waiters=waiters,
             engine=self.engine,
             links=self,
             rng=SystemRandomSource(),

@@ -54,11 +54,11 @@ class OneNode:
             engine=self.engine,
             clock=self.cluster.clock,
             settings=Settings(cluster_id="test", lease_default_ms=self.cluster.lease_ms),
+            acknowledge=self.vouched.extend,
             groups=(Group(name=PAYMENTS),),
             snapshot_every=100,
         )
         self.replica.start()
-        self.replica.vouching.acknowledge = self.vouched.extend
         self._syncing = None
         self.alive = True
         self.due_ms = self.cluster.clock.ms

@@ -4,6 +4,7 @@ from coord.core import commands as c
 from coord.engine.interface import Entry, Ready, StateSnapshot
 from coord.node.leader.leadership import LeaderPhase
 from coord.node.replica import Replica
+from coord.node.waiters import Waiters
 from coord.store.v1.peer_pb2 import Envelope, NodeMessage
 from coord.wire.commands import encode_command
 from coord.wire.states import encode_state
@@ -26,8 +27,14 @@ class Node:
         self.log.grant(self.log.join("a"))
         self.engine.snapshot = snapshot_of(self.log.state)
         self.clock.ms = 1000
+        self.waiters = Waiters()
         self.replica = Replica(
-            name="n1", engine=self.engine, clock=self.clock, settings=SETTINGS, **options
+            name="n1",
+            engine=self.engine,
+            clock=self.clock,
+            settings=SETTINGS,
+            acknowledge=self.waiters.acknowledge_vouched,
+            **options,
         )
         self.replica.start()
         self.engine.follow("n2")

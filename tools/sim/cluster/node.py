@@ -264,6 +264,7 @@ class SimNode:
             engine=self.engine,
             clock=self.clock,
             settings=self.settings,
+            acknowledge=self._acknowledge_vouched,
             groups=[
                 Group(name=plan.name, spec=plan.spec, slots=(Slot(),) * plan.spec.slots)
                 for plan in options.groups
@@ -275,7 +276,6 @@ class SimNode:
             addresses=addresses if options.rollback else None,
             incarnation=self.identity.incarnation,
         )
-        self.replica.vouching.acknowledge = self._acknowledge_vouched
         if options.always_vouch:
             self.replica.vouching.disks = NoFastDisks(self.name, self.engine.poll_ms)
         self.replica.scale_timeouts(options.time_scale)

@@ -27,6 +27,7 @@ from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.node.coordinator import Coordinator
 from coord.node.replica import Replica
+from coord.node.waiters import Waiters
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
 from tools.polling import eventually
@@ -68,11 +69,18 @@ class GrowthNode:
             settings=EngineSettings(),
         )
         settings = Settings(cluster_id="growth", lease_default_ms=LEASE_MS, lease_max_ms=LEASE_MS)
+        waiters = Waiters()
         self.replica = Replica(
-            name=name, engine=engine, clock=clock, settings=settings, groups=groups
+            name=name,
+            engine=engine,
+            clock=clock,
+            settings=settings,
+            acknowledge=waiters.acknowledge_vouched,
+            groups=groups,
         )
         self.coordinator = Coordinator(
             replica=self.replica,
+            waiters=waiters,
             engine=engine,
             links=NoPeers(),
             rng=rng,
