@@ -18,6 +18,8 @@ MIN_RESEND_MS = 10
 
 
 class LeaderLink:
+    """The leader may be this node. The replica fills the buffers, and removes what is applied."""
+
     def __init__(
         self,
         name: NodeName,
@@ -49,7 +51,7 @@ class LeaderLink:
 
     def give_up(self, request_id: str, cause: str = "") -> CoordError:
         """Stops sending a request that timed out. Returns the error for its caller."""
-        # A decline that `finish` has not delivered yet must not become the answer to a retry.
+        # A decline that the replica has not delivered yet must not become the answer to a retry.
         self.failed = [failed for failed in self.failed if failed[0] != request_id]
         return self._pending.give_up(request_id, self._name, cause)
 
@@ -137,12 +139,8 @@ class LeaderLink:
             if origin is None:
                 self.unknown_sessions += sessions
             else:
-                self.send(
-                    origin,
-                    peer_pb2.NodeMessage(
-                        unknown_sessions=peer_pb2.UnknownSessions(session_ids=sessions)
-                    ),
-                )
+                unknown = peer_pb2.UnknownSessions(session_ids=sessions)
+                self.send(origin, peer_pb2.NodeMessage(unknown_sessions=unknown))
 
     def delays_ms(self, now_ms: int) -> list[int]:
         """The times until `forward` has something to send."""

@@ -237,9 +237,8 @@ class Replica:
         self._engine.connected(peer)
 
     def disconnected(self, peer: NodeName) -> None:
-        self.leader.context.levels.peer_levels.pop(
-            peer, None
-        )  # It may restart with another version.
+        # It may restart with another version.
+        self.leader.context.levels.peer_levels.pop(peer, None)
         self.cluster_clock.disconnected(peer)
         self.vouching.disks.on_disconnect(peer)
         self._engine.disconnected(peer)

@@ -143,11 +143,9 @@ class ProgramRunner:
 
     def set_kill_deadline(self, at_ms: MemberMs | None) -> None:
         """Also gives the guardian the command that demotes the host if this process cannot."""
-        supervisor = self._supervisor
-        self._processes.set_kill_deadline(
-            at_ms, supervisor.deadlines.margin_ms, supervisor.deadlines.grace_ms
-        )
-        active = supervisor.active_grant
+        deadlines = self._supervisor.deadlines
+        self._processes.set_kill_deadline(at_ms, deadlines.margin_ms, deadlines.grace_ms)
+        active = self._supervisor.active_grant
         if active != self._cleanup_grant:
             self._cleanup_grant = active
             context = self._session.role_context(active, demoting=True)

@@ -109,14 +109,13 @@ class AddressKeeper:
                 if grant is None:
                     self._apply(supervisor.addresses_removed(self._now()))
             good_ms = good_ms if fault else self._now()
+            lease_ms = supervisor.deadlines.lease_ms
             # A shortage counts only when an address is about to expire for lack of an extension.
-            may_wait = grant is None or self._now() - good_ms < supervisor.deadlines.lease_ms
+            may_wait = grant is None or self._now() - good_ms < lease_ms
             if not (fault and may_wait and attempt.shortage()):
                 self._apply(supervisor.addresses_checked(self._now(), grant, fault))
             # Each round starts processes, and extends the addresses by about a lease.
-            interval_s = max(
-                INTERVAL_S, min(scaled(INTERVAL_S), supervisor.deadlines.lease_ms / 3000)
-            )
+            interval_s = max(INTERVAL_S, min(scaled(INTERVAL_S), lease_ms / 3000))
             await wait_at_most(self._changed, interval_s)
 
     async def _reconcile(self, grant: Grant | None) -> str:
@@ -160,9 +159,8 @@ class AddressKeeper:
             again = " again: something has removed it" if is_lost else ""
             log.log(logging.WARNING if again else logging.INFO, "adding %s%s", virtual, again)
             self._rounds[virtual] = 0
-        lifetime_s = (
-            math.ceil(self._supervisor.deadlines.lease_ms / 1000) + INTERVAL_S + LIFETIME_SLACK_S
-        )
+        lease_s = math.ceil(self._supervisor.deadlines.lease_ms / 1000)
+        lifetime_s = lease_s + INTERVAL_S + LIFETIME_SLACK_S
         for other in interface.assigned:
             if other not in good:
                 if virtual.address.version == 4 and other.address != interface.fitted:
