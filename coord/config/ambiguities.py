@@ -71,7 +71,7 @@ def in_path(text: str) -> Doubt:
             f'write the full path, or "./{text}" to keep using files that are already there',
         )
     if text != text.strip():
-        literal = "./" * text[0].isspace() + text + "/." * text[-1].isspace()
+        literal = ("./" if text[0].isspace() else "") + text + ("/." if text[-1].isspace() else "")
         return (
             "begins or ends with a space, which becomes a part of the name",
             f'remove it, or write "{literal}" to keep using files that are already there',

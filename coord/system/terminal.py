@@ -80,7 +80,7 @@ def _fit_line(line: str, width: int, indent: str | None) -> str:
     if indent is None:
         label = _HANGING.match(line)
         indent = " " * min(display_width(label[0]) if label else 0, width // 4)
-    trailing = " " * line.endswith(" ")  # A prompt ends with a space.
+    trailing = " " if line.endswith(" ") else ""  # A prompt ends with a space.
     return "\n".join(_fill(_PHRASE.findall(line), width - len(trailing), indent)) + trailing
 
 

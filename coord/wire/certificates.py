@@ -75,7 +75,8 @@ def client_warnings(
         whose += ", ".join(map(describe_client, clients[:NAMED_MAX]))
         whose += f" and {len(clients) - NAMED_MAX} more" if len(clients) > NAMED_MAX else ""
         summary, remedy = _describe(kind, whose, clients[0].name, end_s, now_s)
-        yield code(summary, remedy + ". Until then, no new connection succeeds" * (end_s <= now_s))
+        effect = ". Until then, no new connection succeeds" if end_s <= now_s else ""
+        yield code(summary, remedy + effect)
     if len(affected) > NAMED_MAX:
         yield code("more certificates of clients expire soon", "; see: coordctl status -o json")
 

@@ -218,8 +218,9 @@ class BackupScheduler:
 
     def _sleep_s(self) -> float:
         now_s = self._steady_s()
-        moments = [self._begin_at_s()] * self._is_due()
-        moments += [self._copy_failures.retry_at_s] * bool(self._uncopied())
+        moments = [self._begin_at_s()] if self._is_due() else []
+        if self._uncopied():
+            moments.append(self._copy_failures.retry_at_s)
         next_minute_s = WAKE_S - self._wall_s() % WAKE_S
         return max(1, min([next_minute_s, *(one - now_s for one in moments)]))
 

@@ -173,4 +173,4 @@ def format_wait(ms: int) -> str:
     if seconds < 120:
         return f"{seconds} s"
     hours, minutes = divmod(-(-seconds // 60), 60)
-    return " ".join([f"{hours} h"] * bool(hours) + [f"{minutes} min"] * bool(minutes))
+    return " ".join(f"{count} {unit}" for count, unit in ((hours, "h"), (minutes, "min")) if count)

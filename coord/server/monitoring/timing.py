@@ -233,7 +233,7 @@ def find_violations(
             remedy = f"if no group has a shorter one, {remedy}"
         yield ClusterCode.NODES_OVERLOADED(
             f"primaries may lose their roles: with {sessions} members, most nodes are short of CPU",
-            f"; {'without timing.heartbeat, ' * bool(timing.heartbeat_ms)}{remedy}",
+            f"; without timing.heartbeat, {remedy}" if timing.heartbeat_ms else f"; {remedy}",
         )
     elif heartbeat_ms + measured.ack_ms >= step_down_ms:
         yield ClusterCode.LEASE_TOO_SHORT(
@@ -244,7 +244,7 @@ def find_violations(
         )
     elif measured.late:
         worst = max(measured.late, key=lambda primary: primary.delay_ms / primary.lease_ms)
-        others = f" and {len(measured.late) - 1} more" * (len(measured.late) > 1)
+        others = f" and {len(measured.late) - 1} more" if len(measured.late) > 1 else ""
         yield ClusterCode.RENEWALS_LATE(
             "primaries may lose their roles",
             f": the renewals of {worst.group}/{worst.member}{others} "

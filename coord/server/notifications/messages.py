@@ -99,7 +99,7 @@ def _message(cluster: str, *lines: str) -> str:
 
 def _failover(transition: Transition, old: str) -> str:
     new = ", ".join(dict.fromkeys(move.new for move in transition.moves if move.new))
-    slots = f" {transition.move_count} slots" * (transition.move_count > 1)
+    slots = f" {transition.move_count} slots" if transition.move_count > 1 else ""
     what = f"{transition.group}: {new} took over{slots} from {old or 'nobody'}"
     if new == old:
         what = f"{transition.group}: {old} lost its role and got it back"
@@ -135,7 +135,7 @@ def _by_code(keys: Collection[Key], names_max: int) -> Iterator[tuple[str, str]]
     for key in keys:
         subjects[key.code].append(key.subject or "the cluster")
     for code, names in subjects.items():
-        times = f" {len(names)} times" * (len(names) > 1)
+        times = f" {len(names)} times" if len(names) > 1 else ""
         if OTHERS in names:
             times = f" at least{times or ' once'}"
         where = f", for {quote(', '.join(names), names_max)}" if names_max else ""

@@ -51,7 +51,7 @@ async def post(url: str, text: str) -> None:
     except Exception as error:  # Whatever it is, its text may have the URL.
         raise Unavailable(_describe(error)) from None
     if not 200 <= status < 300:
-        hint = ", a redirect, which is not followed" * (300 <= status < 400)
+        hint = ", a redirect, which is not followed" if 300 <= status < 400 else ""
         raise Unavailable(f"the receiver answered with status {status}{hint}")
 
 
