@@ -23,7 +23,7 @@ from coord.config.schema import (
     WebAuth,
 )
 from coord.config.syntax import suggest_fix
-from coord.config.tables import Findings, Table
+from coord.config.tables import FileFindings, Table
 from coord.config.timing import analyze_timing, describe_violation
 from coord.config.webhook_url import USUAL_FILE
 from coord.core.ids import GroupName, NodeName
@@ -69,10 +69,10 @@ def _parse_toml(text: str, path: Path) -> dict[str, Any]:
         raise config_error(path, [_syntax_finding(error, text)]) from None
 
 
-def parse_tables(text: str, path: Path) -> tuple[Table, Findings]:
+def parse_tables(text: str, path: Path) -> tuple[Table, FileFindings]:
     """Returns the top-level table and its findings. Raises ConfigError if the text is not TOML."""
     values = _parse_toml(text, path)
-    findings = Findings(locate(text.replace("\r\n", "\n")))
+    findings = FileFindings(locate(text.replace("\r\n", "\n")))
     return Table(values, (), "", findings), findings
 
 
@@ -111,7 +111,7 @@ def format_finding(finding: Finding) -> str:
     )
 
 
-def _read_config(top: Table, directory: Path, findings: Findings) -> Config | None:
+def _read_config(top: Table, directory: Path, findings: FileFindings) -> Config | None:
     """Returns None if errors in single keys prevent the checks across sections."""
     cluster = _read_cluster(top.table("cluster"))
     nodes = [(table, _read_node(table)) for table in top.tables("node")]

@@ -30,7 +30,7 @@ _RATIO: Final = re.compile(r"(\d{1,9}(?:\.\d{1,4})?) ?(%|ppm)")
 _HOST: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,252})|\[[0-9A-Fa-f:.%]+\]")
 
 
-class Findings:
+class FileFindings:
     """The errors and warnings of one file."""
 
     def __init__(self, lines: dict[Path, int]) -> None:
@@ -48,7 +48,7 @@ class Table:
     an error in the second case."""
 
     def __init__(
-        self, values: Mapping[str, Any], path: Path, name: str, findings: Findings
+        self, values: Mapping[str, Any], path: Path, name: str, findings: FileFindings
     ) -> None:
         self.name = name
         self._values = values

@@ -47,7 +47,7 @@ class Voters(NamedTuple):
         return 2 * len(self.names.intersection(nodes)) > len(self.names)
 
 
-class Request(NamedTuple):
+class VouchRequest(NamedTuple):
     """Asks a voter to vouch for a heartbeat."""
 
     handle: Handle
@@ -84,14 +84,14 @@ def scan_log(commands: Iterable[Command]) -> UnappliedLog:
     return UnappliedLog(endings, lease_max_ms=lease_max_ms, releases=releases)
 
 
-def request_for(state: State, handle: Handle, waited_ms: int) -> Request | None:
+def request_for(state: State, handle: Handle, waited_ms: int) -> VouchRequest | None:
     """The request for a heartbeat that arrived `waited_ms` ago, or None if it cannot be vouched
     for. Its lease counts from arrival, delaying no failover."""
     session = state.sessions.get(handle)
     if session is None or not _may_renew(state, session):
         return None
     wait_ms = expiry_wait_ms(session.ttl_ms, session.drift_ppm) - waited_ms
-    return Request(handle, _last_renewal(state, session), wait_ms) if wait_ms > 0 else None
+    return VouchRequest(handle, _last_renewal(state, session), wait_ms) if wait_ms > 0 else None
 
 
 def _may_renew(state: State, session: Session) -> bool:
@@ -145,7 +145,7 @@ class Voter:
         if state.feature_level >= VOUCHING_LEVEL and not abstaining:
             self.unknown_up_to = last_index
 
-    def vouch(self, state: State, log: UnappliedLog, request: Request, now_ms: int) -> bool:
+    def vouch(self, state: State, log: UnappliedLog, request: VouchRequest, now_ms: int) -> bool:
         handle, until_ms = request.handle, now_ms + request.wait_ms
         if log.may_end_all or handle in log.endings or self._outlasts_restore(state, log, until_ms):
             return False
@@ -156,7 +156,7 @@ class Voter:
         self._vouched_until_ms[handle] = max(until_ms, self._vouched_until_ms.get(handle, 0))
         return True
 
-    def _known_renewal(self, state: State, request: Request) -> LogIndex:
+    def _known_renewal(self, state: State, request: VouchRequest) -> LogIndex:
         """The session's last renewal that either node has applied; 0 if it may have no more."""
         session = state.sessions.get(request.handle)
         if session is None:

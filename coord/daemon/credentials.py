@@ -25,7 +25,7 @@ from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
 from coord.system.events import wait_at_most
 from coord.tls.expiry import short_lived_ends
-from coord.web.app import HttpServer
+from coord.web.app import NodeHttpServer
 from coord.wire.certificates import node_warnings
 
 if TYPE_CHECKING:
@@ -111,7 +111,7 @@ class NodeCredentials:
         links.node_wildcard = self._authorizer.node_wildcard
         self.subscribe(apply)
 
-    def update_client_ports(self, server: ApiServer, http: HttpServer) -> None:
+    def update_client_ports(self, server: ApiServer, http: NodeHttpServer) -> None:
         """Applies all later changes to the HTTP port and to open gRPC streams."""
         verifies_browsers = self._config.security.pages.asks_for_certificate
 

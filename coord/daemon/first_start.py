@@ -4,7 +4,7 @@ import asyncio
 import logging
 
 from coord.daemon.join_guard import JoinGuard
-from coord.node.coordinator import Coordinator
+from coord.node.coordinator import RaftCoordinator
 from coord.system.events import wait_at_most
 
 log = logging.getLogger("coord.daemon")
@@ -13,7 +13,7 @@ POLL_S = 0.5
 LOG_EVERY_S = 60.0
 
 
-async def wait_for_other_nodes(coordinator: Coordinator, guard: JoinGuard) -> None:
+async def wait_for_other_nodes(coordinator: RaftCoordinator, guard: JoinGuard) -> None:
     """Returns once the guard has admitted this node."""
     now_s = asyncio.get_running_loop().time
     next_log_s = now_s()

@@ -13,7 +13,7 @@ from coord.engine.interface import Contradiction, RolledBack
 from coord.engine.storage.journal import MARKER, NO_DOWNGRADE
 from coord.errors import ConfigError, CoordError
 from coord.interfaces import Disk
-from coord.node.coordinator import Coordinator
+from coord.node.coordinator import RaftCoordinator
 from coord.node.state_check import StateDiverged
 from coord.node.threads import Worker
 
@@ -44,7 +44,7 @@ class Markers:
         return await stored
 
 
-async def run_until_finding(coordinator: Coordinator, markers: Markers) -> None:
+async def run_until_finding(coordinator: RaftCoordinator, markers: Markers) -> None:
     """Runs the coordinator. If a fatal finding stops it, stores that here and on its peers."""
     coordinator.state_check.load_findings(markers.disk, markers.thread)
     try:

@@ -39,7 +39,7 @@ from coord.errors import ConfigError, StorageError, Unavailable
 from coord.interfaces import NodeMs
 from coord.limits.descriptors import connection_limits, raise_descriptor_limit
 from coord.net.addresses import split_host_port
-from coord.node.coordinator import Coordinator
+from coord.node.coordinator import RaftCoordinator
 from coord.node.replica import Replica
 from coord.node.threads import DiskHangs, Worker, stop_threads
 from coord.node.waiters import Waiters
@@ -52,7 +52,7 @@ from coord.server.serve import ApiServer, start_server
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock, SystemDisk, SystemRandomSource, resident_bytes
 from coord.system.polling import pause
-from coord.web.app import HttpServer, start_http
+from coord.web.app import NodeHttpServer, start_http
 from coord.web.sessions import OperatorSessions
 
 log = logging.getLogger("coord.daemon")
@@ -71,9 +71,9 @@ class RunningNode:
     """A running node. `failure` completes with an exception if the node cannot continue."""
 
     name: NodeName
-    coordinator: Coordinator
+    coordinator: RaftCoordinator
     server: ApiServer
-    http: HttpServer
+    http: NodeHttpServer
     bindings: dict[str, Binding]
     """Where each port listens, by its key."""
     failure: asyncio.Task[None]
@@ -253,7 +253,9 @@ def _late_bind_errors() -> Iterator[None]:
         raise
 
 
-async def _open_ports(parts: _Parts, coordinator: Coordinator) -> tuple[ApiServer, HttpServer]:
+async def _open_ports(
+    parts: _Parts, coordinator: RaftCoordinator
+) -> tuple[ApiServer, NodeHttpServer]:
     """Starts the servers for clients: gRPC, HTTP and, if configured, DNS."""
     config, bindings, authorizer = parts.config, parts.bindings, parts.authorizer
     node_config, security = config.node(coordinator.name), config.security
@@ -338,13 +340,13 @@ async def _run_until_removed(
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def _stop_coordinator(running: asyncio.Task[None], coordinator: Coordinator) -> None:
+async def _stop_coordinator(running: asyncio.Task[None], coordinator: RaftCoordinator) -> None:
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
     coordinator.close()
 
 
-def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEngine]:
+def _create_coordinator(parts: _Parts) -> tuple[RaftCoordinator, Replica, SyncObjEngine]:
     """Creates the components that use no sockets, on the real disk and clock."""
     config, peers = parts.config, parts.peers
     name, initial_roster = peers.name, peers.initial_roster()
@@ -380,7 +382,7 @@ def _create_coordinator(parts: _Parts) -> tuple[Coordinator, Replica, SyncObjEng
         incarnation=peers.hello.incarnation,
         timeout_factor=config.timing.timeout_factor,
     )
-    coordinator = Coordinator(
+    coordinator = RaftCoordinator(
         replica=replica,
         waiters=waiters,
         engine=engine,
@@ -425,7 +427,7 @@ def _build_report(parts: _Parts, started_ms: NodeMs) -> peer_pb2.NodeReport:
 
 
 async def _connect_peers(
-    parts: _Parts, coordinator: Coordinator, on_removed: Callable[[str], None]
+    parts: _Parts, coordinator: RaftCoordinator, on_removed: Callable[[str], None]
 ) -> None:
     """Starts the peer transport. Calls `on_removed` if a peer reports this node's removal."""
     name, config, peers = coordinator.name, parts.config, parts.peers

@@ -11,7 +11,7 @@ from coord.core.ids import LogIndex, NodeName
 from coord.engine.raft.validation import reset_to_snapshot
 from coord.engine.storage.identity import NodeIdentity, write_identity
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import SnapshotStore, StoredSnapshot
 from coord.errors import StorageError
 from coord.interfaces import Disk, RandomSource
 
@@ -50,7 +50,7 @@ def create_data_dir(
             )
         disk.append(ORIGIN, sha256(state).hexdigest().encode())
         disk.sync(ORIGIN)
-        snapshot = Snapshot(index, FIRST_TERM, 0, 0, NO_COMMAND, state)
+        snapshot = StoredSnapshot(index, FIRST_TERM, 0, 0, NO_COMMAND, state)
         SnapshotStore(disk).save(snapshot)
         journal = Journal(disk)
         journal.open()

@@ -58,7 +58,7 @@ class DiskGrade(IntEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class RaftEntry:
     """A log entry. `command` is empty for the engine's own no-ops."""
 
     index: LogIndex
@@ -70,7 +70,7 @@ class Entry:
 class LogTail:
     """The end of a node's log. Its entries may or may not be committed."""
 
-    entries: Sequence[Entry]
+    entries: Sequence[RaftEntry]
     last_raft_term: int
     """Of the log's last entry, even if `entries` is empty."""
 
@@ -99,7 +99,7 @@ class Ready:
     """(index, raft term) of entries that reached this node's log in this step."""
     install: StateSnapshot | None = None
     """The leader sent a snapshot: replace the state by it, then apply `committed`."""
-    committed: list[Entry] = field(default_factory=list)
+    committed: list[RaftEntry] = field(default_factory=list)
     """In order and without gaps: each index at most once in the lifetime of the process."""
     must_sync: bool = False
     """`sync()` has something to write; else it may be skipped."""

@@ -3,7 +3,7 @@
 import logging
 
 from coord.core.ids import LogIndex
-from coord.engine.interface import Entry, LogTail
+from coord.engine.interface import LogTail, RaftEntry
 from coord.engine.raft.validation import reconcile
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.snapshot import SnapshotStore
@@ -24,7 +24,7 @@ def tail_of(journal: Journal, after: int) -> LogTail:
     if not len(journal):
         return LogTail((), 0)
     entries = [
-        Entry(LogIndex(index), raft_term, command_of(stored))
+        RaftEntry(LogIndex(index), raft_term, command_of(stored))
         for stored, index, raft_term in journal[max(0, after + 1 - journal.first_index) :]
     ]
     return LogTail(entries, journal[-1][2])

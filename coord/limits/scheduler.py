@@ -46,7 +46,7 @@ _Waiter: TypeAlias = tuple[int, asyncio.Future[bool]]
 
 
 @dataclass(slots=True)
-class _Client:
+class _ScheduledClient:
     used_s: float
     """Virtual time: the share's virtual time when the client became active, plus its charges."""
     waiting: deque[_Waiter] = field(default_factory=deque)
@@ -69,8 +69,8 @@ class LoopShare:
         self._balance_s = BURST_S
         self._refilled_s = clock.engine_s()
         self._virtual_s = 0.0
-        self._clients: dict[Hashable, _Client] = {}
-        self._heap: list[tuple[float, int, _Client]] = []
+        self._clients: dict[Hashable, _ScheduledClient] = {}
+        self._heap: list[tuple[float, int, _ScheduledClient]] = []
         self._order = count()
         self._queued = 0
         self._dispatch_pending = False
@@ -161,12 +161,12 @@ class LoopShare:
         self._refilled_s = now_s
         return self._balance_s
 
-    def _client(self, key: Hashable) -> _Client:
+    def _client(self, key: Hashable) -> _ScheduledClient:
         client = self._clients.get(key)
         if client is None:
             if len(self._clients) >= CLIENTS_REMEMBERED + self._queued:
                 self._clients = {key: entry for key, entry in self._clients.items() if len(entry)}
-            client = self._clients[key] = _Client(self._virtual_s)
+            client = self._clients[key] = _ScheduledClient(self._virtual_s)
         return client
 
     async def _wait_for_time(self, key: Hashable, deadline: float | None, *, resumed: bool) -> bool:
@@ -184,7 +184,7 @@ class LoopShare:
         return False
 
     async def _wait(
-        self, client: _Client, queue: deque[_Waiter], number: int, deadline: float | None
+        self, client: _ScheduledClient, queue: deque[_Waiter], number: int, deadline: float | None
     ) -> bool:
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[bool] = loop.create_future()
@@ -202,7 +202,7 @@ class LoopShare:
             if (waiter.cancelled() or not waiter.result()) and (number, waiter) in queue:
                 queue.remove((number, waiter))
 
-    def _push(self, client: _Client) -> None:
+    def _push(self, client: _ScheduledClient) -> None:
         if not client.in_heap:
             client.in_heap = True
             # Idle time earns no credit. Debt is forgotten beyond one step of the maximum cost, so

@@ -19,9 +19,9 @@ from coord.core.events import Event
 from coord.core.ids import Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import Roster
-from coord.core.planning.ranking import Probe, Report
+from coord.core.planning.ranking import ProbeResult, Report
 from coord.core.planning.router_reports import RouterReports
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Outcome, Session, State
 from coord.engine.interface import (
     STALLED_MS,
@@ -38,7 +38,7 @@ from coord.node.cluster_clock import ClusterClock
 from coord.node.disk_warnings import describe_awaited
 from coord.node.forwarding import Forwarder, Handler
 from coord.node.health_log import HealthLog
-from coord.node.interface import Header, MemberFacts, MemberStream
+from coord.node.interface import Header, MemberStream, SessionFacts
 from coord.node.leader.leadership import LeaderPhase
 from coord.node.leader.reads import READ_BIT
 from coord.node.outages import Outages
@@ -132,7 +132,7 @@ class Links(Protocol):
     def send(self, peer: NodeName, envelope: peer_pb2.Envelope, *, flush: bool = False) -> bool: ...
 
 
-class Coordinator:
+class RaftCoordinator:
     """Implements `coord.node.interface.Coordinator`."""
 
     def __init__(
@@ -512,7 +512,7 @@ class Coordinator:
             return -1
         return int((asyncio.get_running_loop().time() - self._quorum_seen_s) * 1000)
 
-    def facts(self, session: Handle) -> MemberFacts | None:
+    def facts(self, session: Handle) -> SessionFacts | None:
         facts, vouching = self._replica.leader.facts(session), self._replica.vouching
         left_ms = vouching.voter.vouched_left_ms(session, vouching.now_ms())
         if facts and (unusable := self._replica.leader.why_unusable(self.state, session)):
@@ -537,7 +537,7 @@ class Coordinator:
     def await_promotable(self, session: Handle) -> None:
         self._replica.leader.await_promotable(session)
 
-    def record_probe(self, session: Handle, probe: Probe) -> None:
+    def record_probe(self, session: Handle, probe: ProbeResult) -> None:
         self._replica.leader.record_probe(self.state, session, probe)
 
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
@@ -625,7 +625,7 @@ class Coordinator:
 
     # ---- leader operations ----
 
-    def leader_view(self) -> View:
+    def leader_view(self) -> LeaderView:
         if not self.leading:
             raise not_leader()
         return self._replica.leader.view(self.state)

@@ -13,10 +13,10 @@ from coord.core.commands import Command
 from coord.core.events import Event
 from coord.core.ids import Handle, LogIndex, NodeName, SessionId, SlotIndex, Term
 from coord.core.nodes import Roster
-from coord.core.planning.ranking import Probe
+from coord.core.planning.ranking import ProbeResult
 from coord.core.planning.ranking import Report as Report
 from coord.core.planning.router_reports import RouterReports
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Outcome, Session, State
 from coord.engine.interface import EngineStatus, LogTail
 from coord.node.apply_monitor import ApplyMonitor
@@ -26,7 +26,7 @@ from coord.store.v1 import peer_pb2
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MemberFacts:
+class SessionFacts:
     """What the leader knows about a live session beyond the replicated state. Times in ms."""
 
     report: Report = field(default_factory=Report)
@@ -181,7 +181,7 @@ class Coordinator(Protocol):
         """For every node of the cluster, the age of its last report; -1: none was received."""
         ...
 
-    def facts(self, session: Handle) -> MemberFacts | None:
+    def facts(self, session: Handle) -> SessionFacts | None:
         """Complete only on the leader."""
         ...
 
@@ -257,20 +257,20 @@ class Coordinator(Protocol):
         """Calls `listener` with the events of each step. Returns a function to unsubscribe."""
         ...
 
-    def leader_view(self) -> View:
+    def leader_view(self) -> LeaderView:
         """The planner's input: the state plus the leases and reports that only the leader has.
 
         Valid until the next await. Raises NotLeader unless this node is `leading`.
         """
         ...
 
-    def record_probe(self, session: Handle, probe: Probe) -> None:
+    def record_probe(self, session: Handle, probe: ProbeResult) -> None:
         """Records a probe result, which is only displayed and never affects a decision. Ignored on
         followers, and dropped when the session ends."""
         ...
 
     def await_promotable(self, session: Handle) -> None:
-        """On the leader: sets `MemberFacts.switchover_target` for the next few seconds."""
+        """On the leader: sets `SessionFacts.switchover_target` for the next few seconds."""
         ...
 
     @property

@@ -14,11 +14,11 @@ from collections.abc import Sequence
 from coord.core.fsm.machine import apply, update_digest
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.state import State
-from coord.engine.interface import Entry
+from coord.engine.interface import RaftEntry
 from coord.wire.commands import decode_command
 
 
-def replay(state: State, entries: Sequence[Entry]) -> None:
+def replay(state: State, entries: Sequence[RaftEntry]) -> None:
     """Applies the entries to `state`, which must not be a running node's own.
 
     Raises ValueError if they do not continue it, or need a newer version.

@@ -28,7 +28,7 @@ from coord.engine.interface import (
     COMMIT_WAIT_SHARE,
     Engine,
     EngineStatus,
-    Entry,
+    RaftEntry,
     Ready,
     StateSnapshot,
 )
@@ -479,7 +479,7 @@ class Replica:
                 return self._engine.status().commit_index - self.state.applied <= CHECKPOINT_MAX_AGE
         return False
 
-    def _apply(self, entry: Entry) -> list[Event]:
+    def _apply(self, entry: RaftEntry) -> list[Event]:
         appended = self._appended.pop(entry.index, None)
         appended_ms = self.leases.now_ms
         if appended is not None and appended[0] == entry.raft_term:

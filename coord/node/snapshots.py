@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from coord.core.ids import LogIndex
 from coord.core.renewal_times import UNKNOWN
 from coord.core.state import State
-from coord.engine.interface import Engine, Entry
+from coord.engine.interface import Engine, RaftEntry
 from coord.engine.settings import LOW_SPACE_SHARE
 
 SNAPSHOT_BYTES = 16 << 20
@@ -50,7 +50,7 @@ class Snapshots:
     def on_loaded(self, index: LogIndex, raft_term: int) -> None:
         self.index, self.raft_term, self.written_ms = index, raft_term, UNKNOWN
 
-    def start_if_due(self, state: State, last: Entry) -> SnapshotJob | None:
+    def start_if_due(self, state: State, last: RaftEntry) -> SnapshotJob | None:
         if self._saving:
             return None
         if self._retry_ms is not None:

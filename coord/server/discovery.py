@@ -26,7 +26,7 @@ from coord.wire.api import slot_to_proto
 CONFIRM_TIMEOUT_MS: Final = 5_000
 
 
-class DiscoveryService(discovery_pb2_grpc.DiscoveryServiceServicer):
+class DiscoveryServicer(discovery_pb2_grpc.DiscoveryServiceServicer):
     def __init__(
         self,
         coordinator: Coordinator,

@@ -29,9 +29,9 @@ from coord.server.admin.restarts import Restarts
 from coord.server.admin.schedule import Schedules
 from coord.server.admin.scheduler import Scheduler
 from coord.server.admin.submit import CommandSubmitter
-from coord.server.discovery import DiscoveryService
+from coord.server.discovery import DiscoveryServicer
 from coord.server.member.outbox import WAITING_MAX
-from coord.server.member.service import MemberService
+from coord.server.member.service import MemberServicer
 from coord.server.monitoring.ack_latency import AckLatency
 from coord.server.monitoring.health import SERVICES, HealthService
 from coord.server.monitoring.probes import Prober
@@ -39,7 +39,7 @@ from coord.server.monitoring.stalls import report_stalls
 from coord.server.monitoring.timing import TimingMonitor
 from coord.server.notifications.notifier import Notifier
 from coord.server.routers import Routers
-from coord.server.rpc.admission import Admission
+from coord.server.rpc.admission import CallAdmission
 from coord.server.rpc.auth import Authorizer
 from coord.server.rpc.cache import GroupCache
 from coord.server.rpc.dispatch import Dispatcher
@@ -59,9 +59,9 @@ class ApiServer:
     """A running server. `port` is the bound port, which matters if the address had port 0."""
 
     port: int
-    members: MemberService
+    members: MemberServicer
     dispatcher: Dispatcher
-    discovery: DiscoveryService
+    discovery: DiscoveryServicer
     scheduler: Scheduler
     acks: AckLatency
     notifier: Notifier
@@ -123,10 +123,10 @@ async def start_server(
     """
     headers, acks = Headers(coordinator), AckLatency(coordinator, clock)
     authorizer = authorizer or Authorizer(clock, insecure=True)
-    admission, groups = Admission(), GroupCache()
+    admission, groups = CallAdmission(), GroupCache()
     renewals = RenewalFilter(coordinator, admission.clock, heartbeat_ms)
     interceptor = Interceptor(coordinator, rng, authorizer, admission, renewals, wrapper)
-    members = MemberService(
+    members = MemberServicer(
         coordinator,
         headers,
         clock=clock,
@@ -151,7 +151,7 @@ async def start_server(
     notifier = Notifier(coordinator, headers, config)
     handlers = [queries, backups, operations, schedules, restarts, membership, configuration]
     dispatcher = Dispatcher(coordinator, [*handlers, routers, notifier], admission)
-    discovery = DiscoveryService(coordinator, headers, dispatcher, groups, authorizer.certificates)
+    discovery = DiscoveryServicer(coordinator, headers, dispatcher, groups, authorizer.certificates)
     reflection_service = reflection.aio.ReflectionServicer(
         (*SERVICES, health.SERVICE_NAME, reflection.SERVICE_NAME)
     )

@@ -20,7 +20,7 @@ FUSE_WAITS: Final = (b"request_wait_answer", b"fuse_")
 """Kernel functions. Unlike other file systems, FUSE waits in an interruptible sleep."""
 
 
-class Activity(NamedTuple):
+class ThreadCounters(NamedTuple):
     """Counters of a thread."""
 
     runs: tuple[object, ...]
@@ -37,7 +37,7 @@ class HangRule:
         """`thread` is the kernel's id."""
         self._pid = pid
         self._thread = thread
-        self._last: Activity | None = None
+        self._last: ThreadCounters | None = None
         self._count = 0.0
         """The weighted samples since the last progress."""
 
@@ -58,18 +58,18 @@ class HangRule:
             return 0
         return self._count / scaled(ASLEEP_SAMPLES)
 
-    def _activity(self) -> Activity:
+    def _activity(self) -> ThreadCounters:
         task = f"{self._pid}/task/{self._thread}"
         try:
             status, stat = Path("/proc", task, "status").read_bytes(), process_stat(task)
         except (FileNotFoundError, ProcessLookupError):  # The thread has died.
-            return Activity((), ())
+            return ThreadCounters((), ())
         io = b""
         with suppress(FileNotFoundError, PermissionError):
             io = Path("/proc", task, "io").read_bytes()
         switches = re.findall(rb"ctxt_switches:.*", status)
         transferred = tuple(re.findall(rb"[rw]char:.*", io))
-        return Activity((*switches, stat.cpu_ticks), transferred, stat.state == "R")
+        return ThreadCounters((*switches, stat.cpu_ticks), transferred, stat.state == "R")
 
 
 def _waits_for_disk(pid: int | str, *, children: bool = True) -> bool:

@@ -30,7 +30,7 @@ REQUEST_OVERHEAD_S: Final = 0.00005
 """The time that aiohttp spends on a request outside the handler."""
 
 
-class Admission:
+class HttpAdmission:
     def __init__(self, clock: Clock, connections_max: int) -> None:
         self.pages = LoopShare(clock, PAGES_SHARE, overhead_s=REQUEST_OVERHEAD_S)
         self._probes = LoopShare(clock, PROBES_SHARE, overhead_s=REQUEST_OVERHEAD_S)

@@ -15,7 +15,7 @@ from coord.net.addresses import split_host_port
 from coord.node.interface import Coordinator
 from coord.system import SystemClock
 from coord.web import assets
-from coord.web.admission import Admission
+from coord.web.admission import HttpAdmission
 from coord.web.auth import Authenticate, Authorize, auth_middleware
 from coord.web.errors import error_middleware
 from coord.web.events import EventStream
@@ -44,7 +44,7 @@ HEADERS: Final = {
 }
 
 
-class HttpServer:
+class NodeHttpServer:
     """The running server. `port` is the actual port, also if the address specified 0."""
 
     def __init__(
@@ -85,7 +85,7 @@ async def start_http(
     authorize: Authorize | None = None,
     connections_max: int = HTTP_MAX,
     ips: Sequence[str] = (),
-) -> HttpServer:
+) -> NodeHttpServer:
     """Serve the node's HTTP endpoints on `address` ("host:port"; port 0 picks a free one).
 
     `call` runs an AdminService method as this node's gRPC port would. `authenticate` returns the
@@ -98,7 +98,7 @@ async def start_http(
     """
     host, port = _parse_address(address)
     clock, call = SystemClock(), partial(call_in_task, call)
-    admission = Admission(clock, connections_max)
+    admission = HttpAdmission(clock, connections_max)
     events = EventStream(coordinator, call, admission, connections_max)
     metrics = Metrics(coordinator, clock.engine_s, call, scheme="https" if tls else "http")
     find_sign_in = sessions.find_sign_in if sessions else None
@@ -138,7 +138,7 @@ async def start_http(
             f"If another program has the port, stop it, or give node {coordinator.name} another "
             f"`http` address"
         ) from error
-    return HttpServer(runner, server, events, metrics)
+    return NodeHttpServer(runner, server, events, metrics)
 
 
 def _parse_address(address: str) -> tuple[str, int]:

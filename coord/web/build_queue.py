@@ -15,7 +15,7 @@ QUEUED_PER_CLIENT_MAX: Final = 8
 
 
 @dataclass(slots=True)
-class _Client:
+class _QueuedClient:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     queued: int = 0
 
@@ -25,13 +25,13 @@ class BuildQueue:
 
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
-        self._clients: dict[str | None, _Client] = {}
+        self._clients: dict[str | None, _QueuedClient] = {}
 
     @asynccontextmanager
     async def turn(self, request: web.Request) -> AsyncIterator[None]:
         """Raises TooMuch if the queue is full, Unavailable if the client left while it waited."""
         address = request.remote
-        client = self._clients.get(address) or _Client()
+        client = self._clients.get(address) or _QueuedClient()
         queued = sum(other.queued for other in self._clients.values())
         if client.queued >= QUEUED_PER_CLIENT_MAX or queued >= QUEUED_MAX:
             raise TooMuch(

@@ -36,7 +36,7 @@ class LookupPending(Exception):
 
 
 @dataclass(slots=True)
-class _Entry:
+class _CachedHost:
     settled: asyncio.Event
     ips: tuple[Ip, ...] = ()
     expires_s: float = 0.0
@@ -48,7 +48,7 @@ class HostCache:
         """`servers` are the addresses of the nodes' DNS ports."""
         hosts = (split_address(server)[0] for server in servers)
         self._servers = [host for host in hosts if not is_loopback(host)]
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, _CachedHost] = {}
         """The one that was used last comes last."""
         self._threads = asyncio.Semaphore(THREADS_MAX)
 
@@ -65,9 +65,9 @@ class HostCache:
             if entry.lookup is not None:
                 entry.lookup.cancel()
 
-    def _entry(self, host: str) -> _Entry:
+    def _entry(self, host: str) -> _CachedHost:
         loop = asyncio.get_running_loop()
-        entry = self._entries.pop(host) if host in self._entries else _Entry(asyncio.Event())
+        entry = self._entries.pop(host) if host in self._entries else _CachedHost(asyncio.Event())
         self._entries[host] = entry
         if len(self._entries) > NAMES_MAX:
             oldest = self._entries.pop(next(iter(self._entries)))
@@ -79,7 +79,7 @@ class HostCache:
             entry.lookup = loop.create_task(self._refresh(host, entry))
         return entry
 
-    async def _refresh(self, host: str, entry: _Entry) -> None:
+    async def _refresh(self, host: str, entry: _CachedHost) -> None:
         loop = asyncio.get_running_loop()
 
         def look_up() -> tuple[Ip, ...] | None:

@@ -26,7 +26,7 @@ from coord.core.events import Answered, Event, EvidenceAdded, Moved, Passed, Ren
 from coord.errors import CoordError, TooMuch, Unavailable
 from coord.limits.logs import RateLimitedLog
 from coord.node.interface import Coordinator
-from coord.web.admission import Admission
+from coord.web.admission import HttpAdmission
 from coord.web.auth import is_revoked
 from coord.web.dashboard_state import DashboardState
 from coord.web.json_api import Call
@@ -57,7 +57,7 @@ class EventStream:
     """Serves `/events` from one shared state, which is updated only while there are viewers."""
 
     def __init__(
-        self, coordinator: Coordinator, call: Call, admission: Admission, connections_max: int
+        self, coordinator: Coordinator, call: Call, admission: HttpAdmission, connections_max: int
     ) -> None:
         self._coordinator = coordinator
         self._call = call

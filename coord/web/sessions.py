@@ -55,7 +55,7 @@ BODY_TIMEOUT_S: Final = 10.0
 ADDRESS: Final = re.compile(r"localhost|[\d.]+|[\da-f:]*:[\da-f:.]*")
 
 
-class Caller(Protocol):
+class WebCaller(Protocol):
     """An authenticated caller."""
 
     @property
@@ -65,7 +65,7 @@ class Caller(Protocol):
     def role(self) -> Any: ...
 
 
-class Authorizer(Protocol):
+class WebAuthorizer(Protocol):
     """The part of `coord.server.rpc.auth.Authorizer` that this module uses."""
 
     def caller_resolver(
@@ -84,14 +84,14 @@ RunAction = Callable[[str, bytes, str], Awaitable[bytes]]
 class _Session(NamedTuple):
     expires_s: float
     identity: str
-    resolve: Callable[[], Caller]
+    resolve: Callable[[], WebCaller]
     cookie_path: str
 
 
 class OperatorSessions:
     def __init__(
         self,
-        authorizer: Authorizer,
+        authorizer: WebAuthorizer,
         run_action: RunAction | None,
         clock: Clock,
         rng: RandomSource,
@@ -117,7 +117,7 @@ class OperatorSessions:
             routes.append(web.post("/v1/do/{method}", self._perform_action))
         return routes
 
-    def find_sign_in(self, request: web.Request) -> Callable[[], Caller] | None:
+    def find_sign_in(self, request: web.Request) -> Callable[[], WebCaller] | None:
         """None unless the request has the cookie of a valid sign-in. The function returns its
         caller, and raises Unauthenticated or PermissionDenied once the sign-in has ended."""
         with suppress(Rejected):
@@ -204,7 +204,7 @@ class OperatorSessions:
         raw = await call_in_task(self._run_action, method, rpc_request.SerializeToString(), actor)
         return await message_response(getattr(admin_pb2, f"{method}Response").FromString(raw))
 
-    def _require_caller(self, request: web.Request) -> Caller:
+    def _require_caller(self, request: web.Request) -> WebCaller:
         """Raises Unauthenticated."""
         return self._resolve(self._find_key(request))
 
@@ -216,13 +216,13 @@ class OperatorSessions:
         keys = (cookie.strip().removeprefix(f"{name}=") for cookie in cookies)
         return next((key for key in keys if key in self._sessions), "")
 
-    def _resolve(self, key: str) -> Caller:
+    def _resolve(self, key: str) -> WebCaller:
         session = self._sessions.get(key)
         if session is None or session.expires_s < self._clock.engine_s():
             raise Unauthenticated("sign in first")
         return session.resolve()
 
-    def _signed_in_response(self, caller: Caller) -> web.Response:
+    def _signed_in_response(self, caller: WebCaller) -> web.Response:
         offered = ACTIONS if self._run_action else ()
         allowed = [
             method for method in offered if self._authorizer.is_allowed(SERVICE + method, caller)

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.agent.backups import rules, scheduler, worker
-from coord.agent.backups.settings import Backup
+from coord.agent.backups.settings import BackupSettings
 from coord.agent.backups.store import Store
 from coord.agent.config.load import load
 from coord.api.v1 import types_pb2
@@ -33,7 +33,9 @@ class Member:
         self.size, self.failure, self.copy_failure, self.others = 100, "", "", []
         self.attempts, self.copied = 0, []
         monkeypatch.setattr(scheduler, "others_backups", self.ask)
-        backup = Backup(directory=directory, hour=3, minute=0, keep=3, timeout_ms=1, **settings)
+        backup = BackupSettings(
+            directory=directory, hour=3, minute=0, keep=3, timeout_ms=1, **settings
+        )
         store = Store(directory, "a", lambda _: None)
         self.scheduler = scheduler.BackupScheduler(backup, None, store, self, self)
         self.scheduler.set_serving(True)

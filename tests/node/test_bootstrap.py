@@ -9,7 +9,7 @@ from coord.core.events import Passed
 from coord.core.fsm.machine import apply
 from coord.core.levels import FAILSAFE_LEVEL, FEATURE_LEVEL
 from coord.core.state import Group, GroupSpec, Settings, State
-from coord.node.leader.bootstrap import GROUPS_PER_ENTRY, Bootstrap
+from coord.node.leader.bootstrap import GROUPS_PER_ENTRY, ClusterBootstrap
 from coord.node.leader.reads import READ_BIT
 from coord.node.replica import Replica
 from tests.support.node.replicas import Replicas
@@ -39,7 +39,7 @@ def lead(state, groups):
 
     proposer = SimpleNamespace(propose=propose, log=str)
     clock, levels = SimpleNamespace(now_ms=lambda: 1), SimpleNamespace(min_level=0)
-    bootstrap = Bootstrap(SETTINGS, tuple(groups), clock, proposer, levels)
+    bootstrap = ClusterBootstrap(SETTINGS, tuple(groups), clock, proposer, levels)
     while bootstrap.propose_due(state, 0, 0):
         assert len(sizes) < 100
     return bootstrap, sizes

@@ -14,7 +14,7 @@ import pytest
 from coord.core import commands as c
 from coord.core.levels import FEATURE_LEVEL
 from coord.core.nodes import initial_roster
-from coord.core.planning.ranking import NO_REPORT, Probe, Report
+from coord.core.planning.ranking import NO_REPORT, ProbeResult, Report
 from coord.core.state import Opening, Router
 from coord.engine.interface import Ready
 from coord.errors import (
@@ -28,7 +28,7 @@ from coord.errors import (
 from coord.node import coordinator as module
 from coord.node import reporter, state_check
 from coord.node.batch_window import CONCURRENT_MIN
-from coord.node.coordinator import BARRIER_BIT, Coordinator, Wakeup
+from coord.node.coordinator import BARRIER_BIT, RaftCoordinator, Wakeup
 from coord.node.interface import Header
 from coord.node.pending import RESEND_MS
 from coord.store.v1.peer_pb2 import Envelope, NodeReport, Raft
@@ -56,7 +56,7 @@ class Node(Stepped):
         super().__init__(**options)
         self.messages, self.reachable, self.task = [], {"n2", "n3"}, None
         self.replica.leases.tick_ms = lambda: 99_000
-        self.coordinator = Coordinator(
+        self.coordinator = RaftCoordinator(
             replica=self.replica,
             waiters=self.waiters,
             engine=self.engine,
@@ -534,7 +534,7 @@ async def test_a_leader_announces_an_unfit_member_at_once(leader):
     count = len(leader.messages)
     await leader.wake()
     assert len(leader.messages) == count
-    leader.coordinator.record_probe(1, Probe(False, "refused"))
+    leader.coordinator.record_probe(1, ProbeResult(False, "refused"))
     assert leader.coordinator.facts(1).probe == "refused"
 
 

@@ -19,14 +19,14 @@ from coord.core.levels import (
     SERVING_LEVEL,
 )
 from coord.core.planning.planner import REPORT_DELAY_MS
-from coord.core.planning.ranking import DEGRADED, FAILED, NO_REPORT, Probe, Report
+from coord.core.planning.ranking import DEGRADED, FAILED, NO_REPORT, ProbeResult, Report
 from coord.core.serving import slot_state
 from coord.core.state import Cause, Group, GroupSpec, Opening, State
 from coord.engine.interface import PeerStatus
 from coord.errors import InvalidArgument, NotLeader, TooMuch
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import URGENT_MS, HeartbeatBuffer
-from coord.node.interface import MemberFacts
+from coord.node.interface import SessionFacts
 from coord.node.leader import leadership as module
 from coord.node.leader.bootstrap import LEVEL_WAIT_MS
 from coord.node.leader.leadership import COLLECT_MS, LeaderPhase
@@ -215,7 +215,7 @@ def test_while_it_catches_up_it_renews_at_once_and_keeps_what_needs_the_state(pa
 def test_a_new_term_starts_without_the_state_of_the_last(elected_again):
     node = active(start_grace_ms=500)
     node.report(node.primary, progress=5)
-    node.leader.record_probe(node.state, 1, Probe(False, "refused"))
+    node.leader.record_probe(node.state, 1, ProbeResult(False, "refused"))
     node.beats(handles=[1], sequences=[1])
     node.leader.add_barriers(None, [5])
     node.request()
@@ -236,7 +236,7 @@ def test_calls_that_outlast_a_leadership_leave_nothing_behind():
     before = node.leader.facts(2)
     node.engine.follow("n2")
     node.update()
-    node.leader.record_probe(node.state, 2, Probe(False, "refused"))
+    node.leader.record_probe(node.state, 2, ProbeResult(False, "refused"))
     node.leader.await_promotable(2)
     node.held("n2", handles=[2], sequences=[1])
     assert node.leader.facts(2) == before
@@ -568,10 +568,10 @@ def test_only_the_newest_report_of_a_live_session_is_kept():
     for sequence, detail, kept in ((5, "x", "x"), (4, "y", "x"), (5, "z", "z"), (6, "", "")):
         node.report(node.standby, sequence, detail=detail)
         assert node.leader.reports[2].detail == kept
-    node.leader.record_probe(node.state, 2, Probe(False, "refused"))
+    node.leader.record_probe(node.state, 2, ProbeResult(False, "refused"))
     node.end(node.standby)
     node.report(node.standby, 7, detail="late")
-    node.leader.record_probe(node.state, 2, Probe(False, "late"))
+    node.leader.record_probe(node.state, 2, ProbeResult(False, "late"))
     view = node.leader.view(node.state)
     assert not any((view.reports, view.probes, view.reported, node.leader.facts(2)))
 
@@ -605,12 +605,12 @@ def test_the_output_is_returned_once():
 def test_facts_combine_report_probe_and_lease():
     node = active()
     node.report(node.standby, progress=5)
-    node.leader.record_probe(node.state, 2, Probe(False, "refused"))
-    assert node.leader.facts(1) == MemberFacts(
+    node.leader.record_probe(node.state, 2, ProbeResult(False, "refused"))
+    assert node.leader.facts(1) == SessionFacts(
         report=NO_REPORT, silent_ms=0, lease_left_ms=2000, probe=""
     )
     node.step(300)
-    assert node.leader.facts(2) == MemberFacts(
+    assert node.leader.facts(2) == SessionFacts(
         report=Report(progress=5), silent_ms=300, lease_left_ms=1700, probe="refused"
     )
     view = node.leader.view(node.state)

@@ -12,7 +12,7 @@ from coord.core.nodes import Node as Peer
 from coord.core.nodes import initial_roster
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import Cause, Opening, State
-from coord.engine.interface import Entry, StateSnapshot
+from coord.engine.interface import RaftEntry, StateSnapshot
 from coord.errors import (
     BrokenInvariant,
     ConfigError,
@@ -88,7 +88,7 @@ def test_a_snapshot_that_this_node_cannot_use_stops_it(node, payload, error, tex
 )
 def test_an_entry_that_this_node_cannot_apply_stops_it(node, index, command, error, text):
     with pytest.raises(error, match=text):
-        node.step(committed=[Entry(index, RAFT_TERM, command)])
+        node.step(committed=[RaftEntry(index, RAFT_TERM, command)])
 
 
 def test_a_node_stops_when_its_log_founds_another_cluster(node):

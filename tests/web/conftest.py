@@ -10,7 +10,7 @@ import pytest
 from coord.config.access import Access, Role, token_digest
 from coord.server.rpc.auth import Authorizer
 from coord.system import SystemClock
-from coord.web.app import HttpServer, start_http
+from coord.web.app import NodeHttpServer, start_http
 from coord.web.sessions import OperatorSessions
 from tests.support.web.fake_node import FakeApi, FakeNode
 from tools.sim.env.rng import SimRandomSource
@@ -20,7 +20,7 @@ from tools.sim.env.rng import SimRandomSource
 class Port:
     node: FakeNode
     api: FakeApi
-    server: HttpServer
+    server: NodeHttpServer
     client: aiohttp.ClientSession
     authorizer: Authorizer
 

@@ -115,7 +115,7 @@ byte consents[3];
 
 byte lease;     /* What is left of the lease on the member's clock. 0: it has not been sent. */
 byte waited;    /* Since it reached the asking node. That takes no time, which is the worst case. */
-byte asked_wait, asked_index, asked_roster;  /* The `Request`, once its wait is above 0. */
+byte asked_wait, asked_index, asked_roster;  /* The `VouchRequest`, once its wait is above 0. */
 byte vouched;   /* The nodes that have vouched. */
 bool running;   /* It was acknowledged. */
 bool excused;   /* It was sent before any `failover --now`, which does not wait for such a lease. */

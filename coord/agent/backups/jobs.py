@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from coord.agent.backups.settings import SOURCE, Backup
+from coord.agent.backups.settings import SOURCE, BackupSettings
 from coord.agent.backups.worker import JOB_VARIABLE, NICE
 from coord.agent.databases.mysql.config.settings import ServerSettings
 from coord.agent.databases.postgres.config.settings import REDIRECTING_VARIABLES, Postgres
@@ -29,7 +29,7 @@ class Jobs:
     """Runs one program at a time. Methods raise CoordError and OSError."""
 
     def __init__(
-        self, settings: Backup, database: Database, state: Path, processes: Processes
+        self, settings: BackupSettings, database: Database, state: Path, processes: Processes
     ) -> None:
         self._settings = settings
         self._database = database

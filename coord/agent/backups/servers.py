@@ -26,7 +26,7 @@ class GiveUp(Exception):
     pass
 
 
-class Server(Protocol):
+class DumpedServer(Protocol):
     """Methods raise GiveUp, and the errors of the server's client library."""
 
     def databases(self) -> list[str]: ...
@@ -38,7 +38,7 @@ class Server(Protocol):
         """The sessions that wait for the dump's locks."""
 
 
-class Postgres:
+class DumpedPostgres:
     def __init__(self, job: dict[str, Any], password: str) -> None:
         self._job, self._password = job, password
         self._connection = self._connect("postgres")
@@ -95,7 +95,7 @@ class Postgres:
         return {row[0] for row in (*found, *self._connection.execute(AWAITS_DATABASE))}
 
 
-class Mysql:
+class DumpedMysql:
     """Also MariaDB."""
 
     def __init__(self, job: dict[str, Any], password: str) -> None:

@@ -16,7 +16,7 @@ SOURCE: Final = "{source}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Backup:
+class BackupSettings:
     directory: Path
     hour: int
     minute: int
@@ -30,7 +30,9 @@ class Backup:
     """Has SOURCE in a word. Never set together with `command`."""
 
 
-def read_backup(sections: Table, database: Database | None, directory: Path) -> Backup | None:
+def read_backup(
+    sections: Table, database: Database | None, directory: Path
+) -> BackupSettings | None:
     """Records errors in the table. Paths are relative to `directory`."""
     if "backup" not in sections:
         return None
@@ -39,7 +41,7 @@ def read_backup(sections: Table, database: Database | None, directory: Path) -> 
     folder = table.text("directory")
     if not (at := re.fullmatch(r"([01]?\d|2[0-3]):([0-5]\d)", table.text("at", "03:00").strip())):
         table.error("at", "is not a time of day", 'such as "03:00"')
-    backup = Backup(
+    backup = BackupSettings(
         directory=Path(os.path.normpath(directory / folder)),
         hour=int(at[1]) if at else 0,
         minute=int(at[2]) if at else 0,

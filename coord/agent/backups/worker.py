@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any, Final
 
-from coord.agent.backups.servers import GiveUp, Mysql, Postgres, Server
+from coord.agent.backups.servers import DumpedMysql, DumpedPostgres, DumpedServer, GiveUp
 from coord.core.backup_names import dump_name
 from coord.sqldump import spool
 from coord.system.clock import monotonic_s
@@ -50,7 +50,7 @@ def _last_line(messages: IO[bytes]) -> str:
     return last
 
 
-def dump(server: Server, database: str, folder: Path) -> None:
+def dump(server: DumpedServer, database: str, folder: Path) -> None:
     argv, environment = server.command(database)
     server.blocked()
     pipe = subprocess.PIPE
@@ -69,7 +69,7 @@ def dump(server: Server, database: str, folder: Path) -> None:
         program.kill()
 
 
-def _watch(server: Server, writing: Future[None]) -> None:
+def _watch(server: DumpedServer, writing: Future[None]) -> None:
     waiting: dict[int, float] = {}
     """For each blocked session, the last moment at which it is known not to have waited."""
     checked_s = monotonic_s()
@@ -81,8 +81,8 @@ def _watch(server: Server, writing: Future[None]) -> None:
     writing.result()
 
 
-def _log_in(job: dict[str, Any]) -> Server:
-    kind = Postgres if "pg_dump" in job else Mysql
+def _log_in(job: dict[str, Any]) -> DumpedServer:
+    kind = DumpedPostgres if "pg_dump" in job else DumpedMysql
     *first, last = job["passwords"]
     for password in first:
         with suppress(Exception):

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from coord.agent.backups.settings import Backup, read_backup
+from coord.agent.backups.settings import BackupSettings, read_backup
 from coord.agent.config.databases import DATABASES, DatabaseSettings, check_section
 from coord.agent.config.virtual_ip import read_virtual_ips
 from coord.agent.databases.postgres.config.settings import Postgres
@@ -52,7 +52,7 @@ class MemberConfig:
     """The agent's control socket, where processes register with the witness."""
     database: DatabaseSettings | None = None
     """Set if the program is a database server with a built-in driver."""
-    backup: Backup | None = None
+    backup: BackupSettings | None = None
     """Set only together with `database`."""
     http: tuple[str, int] | None = None
     """Host and port of its endpoint for load balancers."""

@@ -43,7 +43,7 @@ class AgentHandoff:
     timeout_factor: float | None = None
     """See `timeouts`. Only if it is not 1. In failsafe mode, no node may be there to repeat it."""
     unknown_promotion: bool = False
-    """`Attempt.unknown_promotion`, stored only if true. It is not in `program`, where 0.7.0
+    """`RunAttempt.unknown_promotion`, stored only if true. It is not in `program`, where 0.7.0
     rejects unknown keys."""
 
     def to_json(self) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from coord.agent.process.deadline import KillDeadline
 from coord.agent.process.linux import log
-from coord.agent.process.watchdog_driver import Driver, Timer, runs_unstoppably
+from coord.agent.process.watchdog_driver import Timer, WatchdogDriver, runs_unstoppably
 from coord.system import steady_ns
 
 INTERVAL_MIN_MS = 10
@@ -31,8 +31,8 @@ class WatchdogDevice:
         unusable, which also stops its programs."""
         self._device = device
         self._required = required
-        self._armed: Driver | None = None
-        self._idle: dict[str, Driver] = {}
+        self._armed: WatchdogDriver | None = None
+        self._idle: dict[str, WatchdogDriver] = {}
         """Devices that cannot be disarmed, by path. They are fed whatever the lease is."""
         self._timer: Timer | None = None
         """Known once the device has been armed. Forgotten when no process works under a lease."""
@@ -49,7 +49,7 @@ class WatchdogDevice:
             self._timer, self._failed = None, False
             if device and device not in self._idle and runs_unstoppably(device):
                 with suppress(OSError):  # Another process has it.
-                    self._keep_idle(Driver(device))
+                    self._keep_idle(WatchdogDriver(device))
         self._required = required
         return self
 
@@ -88,7 +88,7 @@ class WatchdogDevice:
         if self._armed is None:
             if self._timer is not None and not in_time(self._timer):
                 return
-            self._armed = self._idle.pop(self._device, None) or Driver(self._device)
+            self._armed = self._idle.pop(self._device, None) or WatchdogDriver(self._device)
             self._timer, self._fed_ns = self._armed.shorten(), None
         assert self._timer is not None
         if in_time(self._timer):
@@ -100,7 +100,7 @@ class WatchdogDevice:
                 f"{-(-self._timer.latest_ms // (DUE_MARGINS * 100))}s, or use softdog"
             )
 
-    def _write(self, driver: Driver, timer: Timer) -> None:
+    def _write(self, driver: WatchdogDriver, timer: Timer) -> None:
         """A controller on a bus, such as IPMI, fails a request now and then. The timer runs on."""
         try:
             driver.feed()
@@ -121,7 +121,7 @@ class WatchdogDevice:
             self._keep_idle(self._armed)
         self._armed = None
 
-    def _keep_idle(self, driver: Driver) -> None:
+    def _keep_idle(self, driver: WatchdogDriver) -> None:
         self._idle[self._device] = driver
         log(
             f"the watchdog {self._device} cannot be disarmed, and resets this host if no agent "

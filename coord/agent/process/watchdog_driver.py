@@ -40,7 +40,7 @@ class Timer(NamedTuple):
     """The two differ only by the clock's error."""
 
 
-class Driver:
+class WatchdogDriver:
     def __init__(self, path: str) -> None:
         """Opens the device, which arms it. Raises OSError."""
         self._file = os.open(path, os.O_WRONLY | os.O_CLOEXEC)

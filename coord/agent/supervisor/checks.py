@@ -11,7 +11,7 @@ CAUSES_LOGGED = 5
 """Per check and start. A cause may differ with every attempt, for example by a timestamp."""
 
 
-class Verdict(Enum):
+class CheckVerdict(Enum):
     """What the recent results of a check amount to."""
 
     UNKNOWN = auto()
@@ -27,7 +27,7 @@ class Verdict(Enum):
 class CheckState:
     """The recent results of one check. A check of the program gets a new one with each start."""
 
-    verdict: Verdict = Verdict.UNKNOWN
+    verdict: CheckVerdict = CheckVerdict.UNKNOWN
     reason: str = ""
     """Describes the failure that led to the verdict. It counts only while that is TOLERATED."""
     passed: int = 0
@@ -40,7 +40,7 @@ class CheckState:
 
     @property
     def failing(self) -> bool:
-        return self.verdict in (Verdict.UNHEALTHY, Verdict.TOLERATED)
+        return self.verdict in (CheckVerdict.UNHEALTHY, CheckVerdict.TOLERATED)
 
 
 class Checks:
@@ -51,16 +51,18 @@ class Checks:
 
     def awaits(self, name: str) -> bool:
         """Whether a check has yet to reach its first result, so it should be repeated promptly."""
-        return self.states[name].verdict == Verdict.UNKNOWN
+        return self.states[name].verdict == CheckVerdict.UNKNOWN
 
     def tolerated(self) -> dict[str, str]:
         """The unhealthy checks that had no consequence because of a pause, each with its cause."""
         states = self.states.items()
-        return {name: one.reason for name, one in states if one.verdict == Verdict.TOLERATED}
+        return {name: one.reason for name, one in states if one.verdict == CheckVerdict.TOLERATED}
 
     def pending(self) -> list[str]:
         """Checks of the program that have not passed since it was started."""
-        return [name for name in self._of_program if self.states[name].verdict != Verdict.HEALTHY]
+        return [
+            name for name in self._of_program if self.states[name].verdict != CheckVerdict.HEALTHY
+        ]
 
     def pending_causes(self) -> str:
         causes = ((name, self.states[name].cause) for name in self.pending())
@@ -69,9 +71,9 @@ class Checks:
     def resume(self, tolerated: Mapping[str, str], *, ready: bool) -> None:
         for name, rule in self._rules.items():
             if reason := tolerated.get(name):
-                self.states[name] = CheckState(Verdict.TOLERATED, reason, failed=rule.fall)
+                self.states[name] = CheckState(CheckVerdict.TOLERATED, reason, failed=rule.fall)
             elif rule.host or ready:
-                self.states[name] = CheckState(Verdict.HEALTHY)
+                self.states[name] = CheckState(CheckVerdict.HEALTHY)
 
     def on_start(self, *, keep_logged: bool) -> None:
         for name in self._of_program:
@@ -81,7 +83,7 @@ class Checks:
     def on_exit(self) -> None:
         for name in self._of_program:
             if self.states[name].failing:
-                self.states[name].verdict = Verdict.UNKNOWN
+                self.states[name].verdict = CheckVerdict.UNKNOWN
 
     def add_result(self, name: str, good: bool, detail: str) -> list[Action]:
         """Counts a result, and returns what to log. Only the caller declares a check unhealthy."""
@@ -96,7 +98,7 @@ class Checks:
                 health.logged.add(detail)
                 actions = [WriteLog(f"check '{name}' does not pass yet: {detail}")]
         if health.passed >= self._rules[name].rise:
-            if health.verdict == Verdict.TOLERATED:
+            if health.verdict == CheckVerdict.TOLERATED:
                 actions = [WriteLog(f"check '{name}' passes again")]
-            health.verdict = Verdict.HEALTHY
+            health.verdict = CheckVerdict.HEALTHY
         return actions

@@ -56,7 +56,7 @@ from coord.agent.supervisor.actions import (
     UpdateAddresses,
     WriteLog,
 )
-from coord.agent.supervisor.checks import Checks, Verdict
+from coord.agent.supervisor.checks import Checks, CheckVerdict
 from coord.agent.supervisor.deadlines import Deadlines
 from coord.agent.supervisor.failures import (
     UNHEALTHY_MS,
@@ -67,13 +67,13 @@ from coord.agent.supervisor.failures import (
 )
 from coord.agent.supervisor.settings import ADDRESS_CHECK, Rules
 from coord.agent.supervisor.state import (
-    Addresses,
-    Admission,
-    Attempt,
+    AddressState,
     GroupView,
-    Launch,
+    JoinState,
+    LaunchState,
     PendingChange,
     Phase,
+    RunAttempt,
     Stage,
     SupervisorHandoff,
     Work,
@@ -109,7 +109,7 @@ class Supervisor:
         self.checks = Checks(rules.checks)
 
         # What the coordinator has said.
-        self._admission = Admission.WAITING
+        self._admission = JoinState.WAITING
         self._granted: Grant | None = None
         """The coordinator's current grant to this member. `_work` follows it, with a delay."""
         self._revoked: Grant | None = None
@@ -129,7 +129,7 @@ class Supervisor:
         replaces it once it knows the cluster's timing."""
 
         # What happens on this host.
-        self._attempt: Attempt | None = None
+        self._attempt: RunAttempt | None = None
         """None exactly while the program is down."""
         self._work: Work | None = None
         """While this is None, nothing works under a grant, and no kill deadline is set."""
@@ -195,7 +195,7 @@ class Supervisor:
 
     @property
     def _joined(self) -> bool:
-        return self._admission == Admission.JOINED
+        return self._admission == JoinState.JOINED
 
     @property
     def _promoted(self) -> bool:
@@ -206,7 +206,7 @@ class Supervisor:
         return self._work is not None and self._work.releasing
 
     @property
-    def _launch(self) -> Launch | None:
+    def _launch(self) -> LaunchState | None:
         return self._attempt.launch if self._attempt else None
 
     @property
@@ -267,7 +267,7 @@ class Supervisor:
     @property
     def tolerated(self) -> str:
         """The failures that had no consequence because of a pause; empty if there are none."""
-        overdue = [self._describe_late_start()] if self._launch == Launch.OVERDUE else []
+        overdue = [self._describe_late_start()] if self._launch == LaunchState.OVERDUE else []
         return "; ".join([*self.checks.tolerated().values(), *overdue])
 
     @property
@@ -281,7 +281,9 @@ class Supervisor:
 
     def may_fail_to_start(self, now: MemberMs) -> bool:
         """Whether `exited` should be given a cause. A database's driver explains its own faults."""
-        running = self.phase in (Phase.STARTING, Phase.READY) and self._launch != Launch.INHERITED
+        running = (
+            self.phase in (Phase.STARTING, Phase.READY) and self._launch != LaunchState.INHERITED
+        )
         return running and now < self._start_deadline_ms() and not self.rules.has_data
 
     def holds(self, now: MemberMs, grant: Grant) -> bool:
@@ -346,17 +348,17 @@ class Supervisor:
             stage = Stage.SERVING if handoff.began and handoff.serving else Stage.PENDING
             work = self._work = Work(handoff.working, self.deadlines.kill_at_ms(), stage)
             if ADDRESS_CHECK in self.rules.checks:
-                work.set_addresses(Addresses.PRESENT if work.promoted else Addresses.REMOVING)
+                work.set_addresses(AddressState.PRESENT if work.promoted else AddressState.REMOVING)
         if handoff.began:
-            attempt = self._attempt = Attempt(handoff.working, followed=handoff.followed)
+            attempt = self._attempt = RunAttempt(handoff.working, followed=handoff.followed)
             # An agent saves this state before it begins a promotion.
             promoting = handoff.working is not None and handoff.ready and not handoff.serving
             attempt.unknown_promotion = unknown_promotion or promoting
             self._started_ms = now
             if handoff.ready:
-                attempt.phase, attempt.launch = Phase.READY, Launch.INHERITED
+                attempt.phase, attempt.launch = Phase.READY, LaunchState.INHERITED
             else:
-                attempt.launch, self._unready_since_ms = Launch.SPAWNED, now
+                attempt.launch, self._unready_since_ms = LaunchState.SPAWNED, now
         self.checks.resume(pause or {}, ready=handoff.ready)
 
     # ---- events ----
@@ -366,7 +368,7 @@ class Supervisor:
 
     def joined(self, now: MemberMs) -> list[Action]:
         """The member has a session, so no other process has its id."""
-        self._admission = Admission.JOINED
+        self._admission = JoinState.JOINED
         return self._reconcile(now)
 
     def join_failed(self, now: MemberMs, *, refused: bool) -> list[Action]:
@@ -375,7 +377,7 @@ class Supervisor:
         `refused`: a coordinator has answered, and another process may have this member's id.
         """
         if not self._joined:
-            self._admission = Admission.WAITING if refused else Admission.OFFLINE
+            self._admission = JoinState.WAITING if refused else JoinState.OFFLINE
         actions = self._stop("the member may not join its group") if refused else []
         return actions + self._reconcile(now)
 
@@ -430,7 +432,7 @@ class Supervisor:
         """The program's process is running. The start timeout begins."""
         self._started_ms = now
         if self._attempt and not self._attempt.spawned:
-            self._attempt.launch = Launch.SPAWNED
+            self._attempt.launch = LaunchState.SPAWNED
         if self._unready_since_ms is None:
             self._unready_since_ms = now
         self._note_ready()
@@ -446,7 +448,7 @@ class Supervisor:
         actions = self._stop(reason)
         if actions:
             self._restart_reason = reason
-            since_ms = now if self._launch == Launch.PREPARING else self._started_ms
+            since_ms = now if self._launch == LaunchState.PREPARING else self._started_ms
             self._retry_at_ms = since_ms + RETRY_MS
         return actions + self._reconcile(now)
 
@@ -502,14 +504,14 @@ class Supervisor:
         why they could not be. It is empty if all is well."""
         work = self._work
         if work and work.wants_addresses and grant == work.grant:
-            work.set_addresses(Addresses.ADDING if fault else Addresses.PRESENT, fault)
+            work.set_addresses(AddressState.ADDING if fault else AddressState.PRESENT, fault)
         return self.checked(now, ADDRESS_CHECK, not fault, fault)
 
     def addresses_removed(self, now: MemberMs) -> list[Action]:
         """No virtual IP is on this host."""
         # If they are wanted again by now, they are about to be added.
-        if self._work and self._work.addresses == Addresses.REMOVING:
-            self._work.set_addresses(Addresses.ABSENT)
+        if self._work and self._work.addresses == AddressState.REMOVING:
+            self._work.set_addresses(AddressState.ABSENT)
         return self._reconcile(now)
 
     def role_change_finished(
@@ -565,7 +567,7 @@ class Supervisor:
         if (
             ADDRESS_CHECK not in self.rules.checks
             or not work
-            or work.addresses == Addresses.PRESENT
+            or work.addresses == AddressState.PRESENT
         ):
             return ""
         return work.address_fault or "the virtual IP is being added"
@@ -581,8 +583,8 @@ class Supervisor:
             return  # A host check can pass before there is a process.
         if attempt.phase == Phase.STARTING and not self.checks.pending():
             attempt.phase, self._restart_reason = Phase.READY, ""
-            if attempt.launch == Launch.OVERDUE:
-                attempt.launch = Launch.SPAWNED
+            if attempt.launch == LaunchState.OVERDUE:
+                attempt.launch = LaunchState.SPAWNED
             self._unready_since_ms, self._offer_reason = None, ""
 
     def _start_deadline_ms(self) -> MemberMs:
@@ -605,7 +607,7 @@ class Supervisor:
             actions += step
         return actions + self._report_failure()
 
-    def _handle_start_deadline(self, now: MemberMs, attempt: Attempt) -> list[Action]:
+    def _handle_start_deadline(self, now: MemberMs, attempt: RunAttempt) -> list[Action]:
         """For each event after the start timeout has passed (rules 4, 6 and 8)."""
         if attempt.phase == Phase.READY and self._failed_starts.count:
             self._failed_starts = FailedStarts()
@@ -613,9 +615,9 @@ class Supervisor:
             return []
         reason = self._describe_late_start()
         if self.paused:
-            if attempt.launch == Launch.OVERDUE:
+            if attempt.launch == LaunchState.OVERDUE:
                 return []
-            attempt.launch = Launch.OVERDUE
+            attempt.launch = LaunchState.OVERDUE
             return [_log_tolerated(reason)]
         if self.rules.always:
             return [*self._handle_failure(now, reason), *self._stop(reason)]
@@ -636,7 +638,7 @@ class Supervisor:
         """The next step. Empty if the desired state is reached or a step is in progress."""
         desired, work, change = self._desired_grant(now), self._work, self._change
         if work and work.wants_addresses and now >= self.deadlines.stop_at_ms():
-            return _update_addresses(work, Addresses.REMOVING)
+            return _update_addresses(work, AddressState.REMOVING)
         if work and not (self._joined or self._granted or self._revoked):
             return []  # After `resume`, a check has finished before the grant is known.
         if change:
@@ -685,8 +687,8 @@ class Supervisor:
         if self._attempt and self._attempt.unknown_promotion:
             self._attempt.returns_at_once = bool(self.problem)
             return self._stop("the outcome of on_promote is unknown, and it may still take effect")
-        if work.addresses != Addresses.ABSENT:
-            return _update_addresses(work, Addresses.REMOVING) if work.wants_addresses else []
+        if work.addresses != AddressState.ABSENT:
+            return _update_addresses(work, AddressState.REMOVING) if work.wants_addresses else []
         self._work = None
         self._forget_followed()
         if not self.rules.always:
@@ -703,14 +705,14 @@ class Supervisor:
     def _bring_up(self, now: MemberMs) -> list[Action]:
         """Starts the program and applies its role."""
         attempt, work = self._attempt, self._work
-        preparing = self.phase == Phase.STARTING and self._launch == Launch.PREPARING
+        preparing = self.phase == Phase.STARTING and self._launch == LaunchState.PREPARING
         outdated = attempt is not None and attempt.prepared_for != self.active_grant
         if preparing and outdated and self.rules.role_specific_start:
             return self._stop("its role has changed")
         if attempt and work is None and self._joined and not self.rules.always:
             # It was taken over from an agent that ran it on standbys too.
             return self._stop('this is a standby, and [process] run is not "always"')
-        allowed = self._joined or (self._admission == Admission.OFFLINE and work is None)
+        allowed = self._joined or (self._admission == JoinState.OFFLINE and work is None)
         if now < max(self._budget.restart_at_ms, self._retry_at_ms) or self._leaving or not allowed:
             return []
         if attempt is None and (self.rules.always or work):
@@ -724,7 +726,7 @@ class Supervisor:
         return self._make_primary(work) if work else self._make_standby(attempt)
 
     def _start(self) -> list[Action]:
-        self._attempt = Attempt(self.active_grant)
+        self._attempt = RunAttempt(self.active_grant)
         self.checks.on_start(keep_logged=self._failed_starts.count > 0)
         return [Start(self.active_grant)]
 
@@ -734,10 +736,10 @@ class Supervisor:
                 return self._change_role(RoleChange.PROMOTE)
             work.stage = Stage.SERVING
         if ADDRESS_CHECK in self.rules.checks and not work.wants_addresses:
-            return _update_addresses(work, Addresses.ADDING)
+            return _update_addresses(work, AddressState.ADDING)
         return []
 
-    def _make_standby(self, attempt: Attempt) -> list[Action]:
+    def _make_standby(self, attempt: RunAttempt) -> list[Action]:
         primary = self._group.primary
         if attempt.followed is None or (primary and primary != attempt.followed):
             attempt.followed = primary
@@ -788,11 +790,11 @@ class Supervisor:
         """For each failure of an unhealthy check (rules 4, 6 and 9)."""
         health = self.checks.states[name]
         if self.paused and not health.failing:
-            health.verdict, health.reason = Verdict.TOLERATED, reason
+            health.verdict, health.reason = CheckVerdict.TOLERATED, reason
             return [_log_tolerated(reason)]
-        if self.paused or health.verdict == Verdict.UNHEALTHY:
+        if self.paused or health.verdict == CheckVerdict.UNHEALTHY:
             return []
-        health.verdict = Verdict.UNHEALTHY
+        health.verdict = CheckVerdict.UNHEALTHY
         if self.rules.checks[name].host:
             return self._step_down(reason)
         if hang is None:
@@ -839,7 +841,7 @@ class Supervisor:
 
     def _note_late(self, now: MemberMs, reason: str) -> None:
         """Starts that end early add up. After a pause, the program gets one more full start."""
-        if self.paused or self._launch == Launch.OVERDUE or self.rules.has_data:
+        if self.paused or self._launch == LaunchState.OVERDUE or self.rules.has_data:
             self._unready_since_ms = None
         elif (
             self._unready_since_ms is not None
@@ -855,7 +857,7 @@ class Supervisor:
         return actions
 
 
-def _update_addresses(work: Work, addresses: Addresses) -> list[Action]:
+def _update_addresses(work: Work, addresses: AddressState) -> list[Action]:
     work.set_addresses(addresses)
     return [UpdateAddresses()]
 

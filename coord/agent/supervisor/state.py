@@ -3,7 +3,7 @@
 Three records exist only for a time, so that nothing about them can be left over afterwards:
 
     record         from                           until
-    Attempt        the action `Start`             the event `exited`
+    RunAttempt     the action `Start`             the event `exited`
     Work           a grant's first kill deadline  nothing works under the grant any more
     PendingChange  the action `ChangeRole`        the event `role_change_finished`
 
@@ -19,7 +19,7 @@ from coord.agent.supervisor.actions import Grant, RoleChange
 from coord.interfaces import MemberMs
 
 
-class Admission(Enum):
+class JoinState(Enum):
     """Whether the coordinator has admitted this agent's member.
 
     WAITING <-> OFFLINE, and from either to JOINED
@@ -60,7 +60,7 @@ class Phase(Enum):
     """`Stop` was returned. Processes may go on working until `exited`."""
 
 
-class Launch(Enum):
+class LaunchState(Enum):
     """How the start of the program has gone. A stop does not change it.
 
     PREPARING -> SPAWNED <-> OVERDUE; INHERITED comes only from a handoff, and stays
@@ -77,13 +77,13 @@ class Launch(Enum):
 
 
 @dataclass(slots=True)
-class Attempt:
+class RunAttempt:
     """One attempt to run the program, from its preparation to the exit of its last process."""
 
     prepared_for: Grant | None
     """The active grant when it began or was taken over; None for a standby."""
     phase: Literal[Phase.STARTING, Phase.READY, Phase.STOPPING] = Phase.STARTING
-    launch: Launch = Launch.PREPARING
+    launch: LaunchState = LaunchState.PREPARING
     followed: str | None = None
     """The `GroupView.primary` for which on_standby last began, which may be empty. None if the hook
     is due whoever the primary is: at first, after a grant, for a new term, and for a retry."""
@@ -95,7 +95,7 @@ class Attempt:
 
     @property
     def spawned(self) -> bool:
-        return self.launch != Launch.PREPARING
+        return self.launch != LaunchState.PREPARING
 
 
 class Stage(Enum):
@@ -118,7 +118,7 @@ class Stage(Enum):
     """The release has begun, and the program is stopping, is down, or was not promoted."""
 
 
-class Addresses(Enum):
+class AddressState(Enum):
     """The state of the virtual IPs under a grant (rule 7).
 
     ABSENT -> ADDING <-> PRESENT, from either to REMOVING, and from there to ABSENT or ADDING
@@ -143,7 +143,7 @@ class Work:
     kill_at_ms: MemberMs
     """The kill deadline that the guardian was last given."""
     stage: Stage = Stage.PENDING
-    addresses: Addresses = Addresses.ABSENT
+    addresses: AddressState = AddressState.ABSENT
     """Always ABSENT for a member without virtual IPs."""
     address_fault: str = ""
     """Why the last check of the virtual IPs has failed. Empty unless they are ADDING."""
@@ -158,7 +158,7 @@ class Work:
 
     @property
     def wants_addresses(self) -> bool:
-        return self.addresses in (Addresses.ADDING, Addresses.PRESENT)
+        return self.addresses in (AddressState.ADDING, AddressState.PRESENT)
 
     def begin_release(self) -> None:
         self.stage = Stage.DEMOTING if self.promoted else Stage.ENDING
@@ -167,7 +167,7 @@ class Work:
         """The program is stopping or has exited. The next one must be promoted again."""
         self.stage = Stage.ENDING if self.releasing else Stage.PENDING
 
-    def set_addresses(self, addresses: Addresses, fault: str = "") -> None:
+    def set_addresses(self, addresses: AddressState, fault: str = "") -> None:
         self.addresses, self.address_fault = addresses, fault
 
 
@@ -200,7 +200,7 @@ class SupervisorHandoff:
     undemoted: bool
     """on_demote has yet to run for the grant. No agent reads it, but 0.7.0 requires the key."""
     followed: str | None
-    """See `Attempt.followed`. None while on_standby runs, so that the next agent repeats it."""
+    """See `RunAttempt.followed`. None while on_standby runs, so that the next agent repeats it."""
     failures: int
     """How much of the restart budget is used."""
 

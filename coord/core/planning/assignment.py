@@ -14,7 +14,7 @@ from coord.core.ids import NO_SESSION, TERM_COUNTER_BITS, Handle, SlotIndex, Ter
 from coord.core.planning.not_serving import may_replace
 from coord.core.planning.placement import Recipient, spread
 from coord.core.planning.ranking import Candidate, Ranking, rank, why_ineligible
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.serving import owner_serves
 from coord.core.state import (
     UNKNOWN_HEIRS,
@@ -47,7 +47,7 @@ class Choice:
 
 
 def rank_for(
-    view: View,
+    view: LeaderView,
     group: Group,
     indexes: Sequence[SlotIndex],
     without: frozenset[Handle] = frozenset(),
@@ -81,7 +81,7 @@ def rank_for(
 
 
 def choose(
-    view: View,
+    view: LeaderView,
     group: Group,
     free: Mapping[SlotIndex, Cause],
     *,
@@ -127,7 +127,7 @@ class _Assignment:
     """Distributes free slots over ranked members, within their capacities."""
 
     def __init__(
-        self, view: View, group: Group, ranking: Ranking, ended: frozenset[Handle]
+        self, view: LeaderView, group: Group, ranking: Ranking, ended: frozenset[Handle]
     ) -> None:
         self.grants: dict[SlotIndex, Grant] = {}
         self.waiting = ""
@@ -299,7 +299,7 @@ class _Assignment:
                 return
 
 
-def awaited_successor(view: View, group: Group) -> Session | None:
+def awaited_successor(view: LeaderView, group: Group) -> Session | None:
     """In failsafe mode, the resumed session of the last owner, while it is not yet eligible. The
     slot is reserved for it for one lease at most."""
     slot, now_ms = group.slots[0], view.leases.now_ms
@@ -313,7 +313,7 @@ def awaited_successor(view: View, group: Group) -> Session | None:
     return session if is_awaited else None
 
 
-def hold_left_ms(view: View, group: Group, index: SlotIndex) -> int:
+def hold_left_ms(view: LeaderView, group: Group, index: SlotIndex) -> int:
     """For how much longer `hold` delays the grant of this vacant slot."""
     if not must_hold(group, group.slots[index].vacant_cause):
         return 0
@@ -323,7 +323,7 @@ def hold_left_ms(view: View, group: Group, index: SlotIndex) -> int:
     return max(0, view.vacant_ms.get((group.name, index), now_ms) + group.spec.hold_ms - now_ms)
 
 
-def ended_holds(view: View, group: Group) -> tuple[Term, ...]:
+def ended_holds(view: LeaderView, group: Group) -> tuple[Term, ...]:
     """The value of `Open.holds_ended`."""
     if view.state.quiet_ms or (group.failsafe and group.failsafe.former_term):
         return ()
@@ -336,7 +336,7 @@ def ended_holds(view: View, group: Group) -> tuple[Term, ...]:
     )
 
 
-def why_blocked(view: View, group: Group, slot: Slot, cause: Cause) -> str:
+def why_blocked(view: LeaderView, group: Group, slot: Slot, cause: Cause) -> str:
     """Why coord must not choose another member for this slot now. Empty if it may."""
     if locks.keeps_min_hold(slot, cause):
         return locks.describe_min_hold(slot)
@@ -378,7 +378,7 @@ def failover_command(group: Group, slot: int | None = None, to: str = "MEMBER") 
     return command if len(group.slots) == 1 else f"{command} --slot {'N' if slot is None else slot}"
 
 
-def why_blocked_by_restore(view: View, group: Group) -> str:
+def why_blocked_by_restore(view: LeaderView, group: Group) -> str:
     """Why a restore prevents an automatic grant in this group. Empty if it does not."""
     state = view.state
     if state.quiet_ms:

@@ -6,7 +6,7 @@ while the primary still serves.
 
 from coord.core.ids import MonoMs, SlotIndex
 from coord.core.planning.ranking import FAILED, NO_REPORT, SMALL_LAG_MS, Candidate, why_unfit
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.replication import ReplicationState
 from coord.core.serving import SlotState, slot_state
 from coord.core.state import Group, Session
@@ -17,7 +17,7 @@ two of the agent's measurements, and one of its reports."""
 
 
 def why_behind(
-    view: View,
+    view: LeaderView,
     group: Group,
     slot: SlotIndex,
     successor: Candidate,
@@ -60,13 +60,13 @@ def why_behind(
     return ""
 
 
-def lacking(view: View, group: Group, slot: SlotIndex, successor: Session) -> str:
+def lacking(view: LeaderView, group: Group, slot: SlotIndex, successor: Session) -> str:
     """The owner's resources that a move would lose, such as replication slots."""
     needed = view.succession(group.slots[slot].owner).resources
     return ", ".join(r for r in needed if r not in view.succession(successor.handle).resources)
 
 
-def _is_served(view: View, group: Group, index: SlotIndex) -> bool:
+def _is_served(view: LeaderView, group: Group, index: SlotIndex) -> bool:
     """Whether waiting costs the group's callers nothing."""
     slot = group.slots[index]
     if slot_state(slot) is not SlotState.SERVING:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from coord.core.commands import Reasoning
 from coord.core.ids import WallMs
 from coord.core.planning.assignment import FAILOVERS
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.renewal_times import UNKNOWN, RenewalTimes, shortest_gap_ms
 from coord.core.schedule import ScheduledAction
 from coord.core.slo import IN_DRILL, OUTAGES
@@ -28,7 +28,12 @@ class _Silence(NamedTuple):
 
 
 def of_loss(
-    view: View, group: Group, slot: Slot, ending: Cause, reason: Reasoning, unrenewed_ms: int = 0
+    view: LeaderView,
+    group: Group,
+    slot: Slot,
+    ending: Cause,
+    reason: Reasoning,
+    unrenewed_ms: int = 0,
 ) -> Reasoning:
     """For an owned slot. `ending` is how its term ends, whether or not that was requested.
     `unrenewed_ms` is from the owner's release: only it knows of lost acknowledgements."""
@@ -81,7 +86,7 @@ def describe(silent_ms: int) -> str:
     return f"no heartbeat for {silent_ms} ms"
 
 
-def of_vacancy(view: View, group: Group, slot: Slot, reason: Reasoning) -> Reasoning:
+def of_vacancy(view: LeaderView, group: Group, slot: Slot, reason: Reasoning) -> Reasoning:
     """For the grant of a vacant slot."""
     if not slot.term or group.lock:
         return reason
@@ -108,7 +113,7 @@ def of_vacancy(view: View, group: Group, slot: Slot, reason: Reasoning) -> Reaso
     return reason
 
 
-def _drilled_by(view: View, slot: Slot, owner: Session) -> str:
+def _drilled_by(view: LeaderView, slot: Slot, owner: Session) -> str:
     """Who started a drill that is making this owner fail. Empty if there is none."""
     if not owner.drillable:
         return ""
@@ -129,7 +134,7 @@ def _drilled_by(view: View, slot: Slot, owner: Session) -> str:
 
 
 def _find_silence(
-    view: View, times: RenewalTimes, group: Group, slot: Slot, ending: Cause
+    view: LeaderView, times: RenewalTimes, group: Group, slot: Slot, ending: Cause
 ) -> _Silence:
     """A member's heartbeats can resume before it releases a lost term, so this goes back through
     the gaps that the end of the term follows closely."""
@@ -173,7 +178,7 @@ def _follows_within_ms(
     return 0 if slot.release else owner.ttl_ms // 10
 
 
-def _age_ms(view: View, at_ms: WallMs) -> int | None:
+def _age_ms(view: LeaderView, at_ms: WallMs) -> int | None:
     """None if the time is unknown, or the nodes have restarted with wrong clocks."""
     return view.timeline.apparent_age_ms(at_ms, view.wall_ms) if at_ms else None
 

@@ -8,7 +8,7 @@ from collections import OrderedDict
 
 from coord.core.ids import GroupName, LogIndex, MonoMs
 from coord.core.planning.not_serving import DEFAULT_TIMEOUT_MS, serve_timeout_ms
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 
 TIMEOUT_MS = 3_000
 """How long to wait for a new owner's confirmation, if it does not report serving."""
@@ -31,7 +31,7 @@ class DrainQueue:
         self._since_index = LogIndex(0)
         """The last applied entry when `current` began. Only a later transition is its move."""
 
-    def may_leave(self, view: View, name: GroupName) -> bool:
+    def may_leave(self, view: LeaderView, name: GroupName) -> bool:
         """Whether this group may move now. If not, it is queued."""
         self._asked = name
         if self.current and self.current != name and not self._has_moved(view, self.current):
@@ -60,7 +60,7 @@ class DrainQueue:
         del self.waiting[name]
         return self.first
 
-    def _has_moved(self, view: View, name: GroupName) -> bool:
+    def _has_moved(self, view: LeaderView, name: GroupName) -> bool:
         """Whether the group's new owners serve, or the wait has timed out."""
         group = view.state.groups.get(name)
         if group is None:

@@ -30,7 +30,7 @@ from coord.core.planning.failsafe_status import (
 from coord.core.planning.not_serving import is_timed, serve_timeout_ms
 from coord.core.planning.ranking import Ranking, why_unfit
 from coord.core.planning.requests import get_group, list_losses
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.serving import owner_serves, slot_state, state_detail
 from coord.core.slo import summarize_delays
 from coord.core.state import (
@@ -65,7 +65,7 @@ class Explanation:
     """The longest that the group would have no primary if it crashed now."""
 
 
-def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
+def explain(view: LeaderView, name: GroupName, what_if: str = "") -> Explanation:
     """Explains a group. `what_if` is "lose MEMBER", "lose zone Z" or "lose region R". If it is
     empty, the question is what happens if the primary crashes."""
     group = get_group(view, name)
@@ -157,7 +157,7 @@ def explain(view: View, name: GroupName, what_if: str = "") -> Explanation:
     )
 
 
-def _find_next_primary(view: View, group: Group) -> str:
+def _find_next_primary(view: LeaderView, group: Group) -> str:
     """The member that owns the first slot, or would be granted it. Empty if there is none."""
     if (owner := view.state.owner_of(group.name)) is not None:
         return owner.member
@@ -165,7 +165,7 @@ def _find_next_primary(view: View, group: Group) -> str:
     return view.state.sessions[grants[0].to].member if grants else ""
 
 
-def _why_no_quorum(view: View, group: Group, lost: frozenset[Handle]) -> str:
+def _why_no_quorum(view: LeaderView, group: Group, lost: frozenset[Handle]) -> str:
     """A database's successor would be granted the slot, and then refuse to accept writes."""
     left = {one.member for one in view.state.sessions_in(group.name) if one.handle not in lost}
     gone = [member for member in group.heirs if member not in left]
@@ -188,7 +188,7 @@ def _describe_serve_timeout(group: Group) -> list[str]:
     ]
 
 
-def _describe_failsafe(view: View, group: Group) -> list[str]:
+def _describe_failsafe(view: LeaderView, group: Group) -> list[str]:
     if group.failsafe is None:
         return []
     state = view.state
@@ -244,7 +244,7 @@ def _merge_verdicts(ranking: Ranking, unfit: dict[MemberId, str]) -> tuple[Verdi
     return (*verdicts, *(Verdict(member=m, reason=f"unfit: {why}") for m, why in unfit.items()))
 
 
-def _describe_replication(view: View, members: Iterable[Member]) -> list[str]:
+def _describe_replication(view: LeaderView, members: Iterable[Member]) -> list[str]:
     return [
         f"{member.id}: replication state {report.replication.summary()}."
         for member in members
@@ -259,7 +259,7 @@ def _vacant_slots(group: Group) -> list[SlotIndex]:
     ]
 
 
-def _propose_successor(view: View, group: Group) -> str:
+def _propose_successor(view: LeaderView, group: Group) -> str:
     vacant = _vacant_slots(group)
     if group.lock:
         vacant = [i for i in vacant if locks.awaits_operator(group, group.slots[i].vacant_cause)]
@@ -290,7 +290,7 @@ def _propose_successor(view: View, group: Group) -> str:
     )
 
 
-def explain_member(view: View, name: GroupName, member: str) -> Explanation:
+def explain_member(view: LeaderView, name: GroupName, member: str) -> Explanation:
     """The group's explanation, with a summary of why this member is primary, or why it is not."""
     group = get_group(view, name)
     record = view.state.members.get(name, {}).get(MemberId(member))
@@ -306,7 +306,7 @@ def explain_member(view: View, name: GroupName, member: str) -> Explanation:
     return replace(of_group, summary=tuple(filter(None, (*lines, of_group.obstacle))))
 
 
-def _describe_member(view: View, group: Group, record: Member, successor: str) -> list[str]:
+def _describe_member(view: LeaderView, group: Group, record: Member, successor: str) -> list[str]:
     member, session = record.id, view.state.sessions.get(record.session)
     owned = [index for index, slot in enumerate(group.slots) if slot.owner == record.session]
     if session and owned:
@@ -341,7 +341,7 @@ def _describe_member(view: View, group: Group, record: Member, successor: str) -
     return lines + _describe_replication(view, [record]) + _describe_probes(view, [record])
 
 
-def _why_stays(view: View, group: Group, other: Session) -> str:
+def _why_stays(view: LeaderView, group: Group, other: Session) -> str:
     """Why a live owner keeps its slot although `other` is there."""
     owner = view.state.sessions.get(group.slots[0].owner)
     if owner is None:
@@ -365,7 +365,7 @@ def _why_stays(view: View, group: Group, other: Session) -> str:
     return f"{owner.member} is alive, and a live primary is not replaced without a reason."
 
 
-def _describe_probes(view: View, members: Iterable[Member]) -> list[str]:
+def _describe_probes(view: LeaderView, members: Iterable[Member]) -> list[str]:
     """A line for each member whose address failed its last probe."""
     return [
         f"{member.id}: {view.probes[member.session].detail}, probed by the leader."
@@ -374,7 +374,7 @@ def _describe_probes(view: View, members: Iterable[Member]) -> list[str]:
     ]
 
 
-def _describe_objective(view: View, group: Group) -> str:
+def _describe_objective(view: LeaderView, group: Group) -> str:
     """How many failovers met the group's objective."""
     objective_ms = group.spec.objective_ms
     stats = summarize_delays(view.state.history.get(group.name, ()), objective_ms)
@@ -389,7 +389,7 @@ def _describe_objective(view: View, group: Group) -> str:
     )
 
 
-def _describe_slot(view: View, group: Group, index: int) -> str:
+def _describe_slot(view: LeaderView, group: Group, index: int) -> str:
     slot = group.slots[index]
     label = group.name if len(group.slots) == 1 else f"{group.name}, slot {index}"
     owner = view.state.sessions.get(slot.owner)
@@ -442,7 +442,7 @@ def _describe_not_serving(slot: Slot, owner: Session) -> str:
     return f"It is {slot_state(slot).value} and gets no clients{f': {detail}' if detail else ''}."
 
 
-def _find_lost_sessions(view: View, group: Group, what_if: str) -> frozenset[Handle]:
+def _find_lost_sessions(view: LeaderView, group: Group, what_if: str) -> frozenset[Handle]:
     """The sessions that `what_if` removes. Raises NotFound for an unknown member, zone or
     region."""
     live = view.state.sessions_in(group.name)

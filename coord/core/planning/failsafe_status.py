@@ -6,7 +6,7 @@ from enum import StrEnum
 
 from coord.core import failsafe
 from coord.core.ids import MemberId
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Failsafe, Group, Session, State, Successor
 from coord.core.warnings import ClusterCode, StatusWarning
 
@@ -36,7 +36,7 @@ class FailsafeStatus:
 
 
 def assess_failsafe(
-    state: State, group: Group, wall_ms: int, leader: View | None = None
+    state: State, group: Group, wall_ms: int, leader: LeaderView | None = None
 ) -> FailsafeStatus:
     """Without `leader`, a wait is reported with its full length."""
     record = group.failsafe or Failsafe()
@@ -114,7 +114,7 @@ def _known_to_former(record: Failsafe) -> list[Successor]:
     return [entry for entry in record.successors if entry.since <= record.confirmed]
 
 
-def _wait_left_ms(group: Group, record: Failsafe, leader: View | None) -> int:
+def _wait_left_ms(group: Group, record: Failsafe, leader: LeaderView | None) -> int:
     seen = leader.former_since_ms.get(group.name) if leader else None
     if leader is None or seen is None or seen[0] != (record.former_term, record.former_wait_ms):
         return record.former_wait_ms

@@ -2,7 +2,7 @@
 
 from coord.core.commands import EndMinHold
 from coord.core.ids import GroupName, MonoMs, Term
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Group
 
 RECHECK_MS, RECHECK_MAX_MS = 1000, 60_000
@@ -23,7 +23,7 @@ class MinHoldTimers:
     def forget(self, name: GroupName) -> None:
         self._seen_ms.pop(name, None)
 
-    def plan(self, view: View, group: Group) -> tuple[EndMinHold | None, MonoMs | None]:
+    def plan(self, view: LeaderView, group: Group) -> tuple[EndMinHold | None, MonoMs | None]:
         """Returns the command for the holds that have passed, and when to check the others."""
         now_ms, seen_ms = view.leases.now_ms, self._seen_ms.pop(group.name, {})
         passed, waits = [], []

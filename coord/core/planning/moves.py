@@ -21,7 +21,7 @@ from coord.core.planning.catch_up import why_behind
 from coord.core.planning.drain_order import POLL_MS, DrainQueue
 from coord.core.planning.placement import Recipient, rebalance, spread
 from coord.core.planning.ranking import HEALTHY, NO_REPORT, SMALL_LAG_MS, Candidate, rank, why_unfit
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.serving import owner_serves
 from coord.core.state import Cause, Failback, FailoverMode, Group, Pause
 
@@ -64,7 +64,7 @@ class Timers:
     serve: not_serving.ServeTimers = field(default_factory=not_serving.ServeTimers)
 
 
-def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
+def plan_move(view: LeaderView, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
     """The next release request or session refusal for this group, if any."""
     previous_failback, timers.failback = (
         timers.failback,
@@ -101,7 +101,7 @@ def plan_move(view: View, group: Group, timers: Timers, drain_queue: DrainQueue)
     return proposal, min(filter(None, (drain_ms, serve_ms, recheck_ms)), default=None)
 
 
-def _backoff_ms(view: View, group: Group, timers: Timers) -> int:
+def _backoff_ms(view: LeaderView, group: Group, timers: Timers) -> int:
     """A successor may stop being eligible while the owner releases, for example with a lag close
     to `max_lag`. That must not demote the owner again and again."""
     now_ms = view.leases.now_ms
@@ -120,7 +120,7 @@ def _round_size(group: Group) -> int:
     return min(group.spec.max_moves or MOVES_AT_ONCE, MOVES_AT_ONCE)
 
 
-def _is_uncertain(view: View, candidate: Candidate) -> bool:
+def _is_uncertain(view: LeaderView, candidate: Candidate) -> bool:
     """Whether it may be dead or unfit. It can fill a vacant slot, but not replace a live owner."""
     return candidate.silent or candidate.awaiting_report or view.just_opened(candidate.session)
 
@@ -130,7 +130,7 @@ def _may_serve(candidate: Candidate) -> bool:
 
 
 def _request_release(
-    view: View,
+    view: LeaderView,
     group: Group,
     slots: Sequence[SlotIndex],
     cause: Cause,
@@ -154,7 +154,7 @@ def _owned_slots(group: Group, handle: Handle) -> list[SlotIndex]:
     return [SlotIndex(i) for i, slot in enumerate(group.slots) if slot.owner == handle]
 
 
-def _plan_removal(view: View, group: Group) -> Proposal | None:
+def _plan_removal(view: LeaderView, group: Group) -> Proposal | None:
     """Handles deleted groups, removed members and surplus slots. The slots are released first, and
     then the session is refused."""
     state = view.state
@@ -185,7 +185,7 @@ def _plan_removal(view: View, group: Group) -> Proposal | None:
     return None
 
 
-def _plan_drain(view: View, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
+def _plan_drain(view: LeaderView, group: Group, timers: Timers, drain_queue: DrainQueue) -> Plan:
     """Moves slots off drained members as soon as another member can take them."""
     state, previous, timers.drained = view.state, timers.drained, None
     for handle in {slot.owner: None for slot in group.slots if slot.owner != NO_SESSION}:
@@ -219,12 +219,12 @@ def _plan_drain(view: View, group: Group, timers: Timers, drain_queue: DrainQueu
     return None, None
 
 
-def _standbys(view: View, group: Group) -> tuple[Candidate, ...]:
+def _standbys(view: LeaderView, group: Group) -> tuple[Candidate, ...]:
     """The eligible successors of the only slot's owner, best first."""
     return rank_for(view, group, [SlotIndex(0)], frozenset({group.slots[0].owner})).eligible
 
 
-def _replace_not_serving(view: View, group: Group, timers: Timers) -> Plan:
+def _replace_not_serving(view: LeaderView, group: Group, timers: Timers) -> Plan:
     """Moves the slots of an owner that has been starting or failing for `serve_timeout`."""
     overdue, next_ms = timers.serve.overdue(view, group)
     if not overdue:
@@ -251,7 +251,7 @@ def _replace_not_serving(view: View, group: Group, timers: Timers) -> Plan:
     return None, POLL_MS
 
 
-def _replace_unhealthy(view: View, group: Group) -> Plan:
+def _replace_unhealthy(view: LeaderView, group: Group) -> Plan:
     """Replaces a failed or degraded primary, but only with a healthier standby."""
     owner = view.state.sessions[group.slots[0].owner]
     report = view.reports.get(owner.handle, NO_REPORT)
@@ -269,7 +269,7 @@ def _replace_unhealthy(view: View, group: Group) -> Plan:
     return _request_release(view, group, [SlotIndex(0)], Cause.UNHEALTHY, reason, [to]), None
 
 
-def _describe_bad_health(view: View, owner: Handle) -> str:
+def _describe_bad_health(view: LeaderView, owner: Handle) -> str:
     report = view.reports.get(owner, NO_REPORT)
     if report.health == HEALTHY:
         return ""
@@ -279,7 +279,7 @@ def _describe_bad_health(view: View, owner: Handle) -> str:
 
 
 def _failback(
-    view: View, group: Group, timers: Timers, previous: tuple[Handle, MonoMs] | None
+    view: LeaderView, group: Group, timers: Timers, previous: tuple[Handle, MonoMs] | None
 ) -> Plan:
     """Fails back to a member of higher priority once it has been healthy for `failback_hold`."""
     if group.spec.failback != Failback.WHEN_HEALTHY:
@@ -308,7 +308,7 @@ def _failback(
 
 
 def _lacks_progress(
-    view: View, group: Group, timers: Timers, candidate: Candidate, furthest: Candidate
+    view: LeaderView, group: Group, timers: Timers, candidate: Candidate, furthest: Candidate
 ) -> bool:
     """Whether the candidate is behind the furthest standby. Under load, a comparison at one instant
     shows only whose report is newer. So its lag decides, if it reports one. Otherwise it has to
@@ -325,7 +325,7 @@ def _lacks_progress(
     return report.progress < wanted
 
 
-def _rebalance(view: View, group: Group) -> Plan:
+def _rebalance(view: LeaderView, group: Group) -> Plan:
     """Active-active: moves slots from members above their share to members below it."""
     # Ranked without their loads: a member at its capacity has a share, too.
     holders = frozenset(slot.owner for slot in group.slots if is_held_by_lock(view.state, slot))

@@ -9,7 +9,7 @@ from coord.core.planning.ranking import (
     Candidate,
     why_unfit,
 )
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.serving import owner_serves
 from coord.core.state import Group, Session, Slot
 
@@ -38,7 +38,7 @@ class ServeTimers:
     def __init__(self) -> None:
         self._since_ms: dict[tuple[Term, WallMs], MonoMs] = {}
 
-    def overdue(self, view: View, group: Group) -> tuple[list[SlotIndex], int | None]:
+    def overdue(self, view: LeaderView, group: Group) -> tuple[list[SlotIndex], int | None]:
         """The slots whose time is over, and the time until that of the next one is."""
         timeout_ms, now_ms = serve_timeout_ms(group), view.leases.now_ms
         previous, self._since_ms = self._since_ms, {}
@@ -52,20 +52,20 @@ class ServeTimers:
         return overdue, min((left for left in left_ms.values() if left > 0), default=None)
 
 
-def _not_serving_since_ms(view: View, slot: Slot) -> WallMs:
+def _not_serving_since_ms(view: LeaderView, slot: Slot) -> WallMs:
     if slot.starting:
         return slot.granted_at_ms
     return view.state.sessions[slot.owner].not_serving_since_ms
 
 
-def unserved_ms(view: View, slot: Slot) -> int:
+def unserved_ms(view: LeaderView, slot: Slot) -> int:
     """For how long the owner of this slot has not served. 0 if it serves."""
     if not slot.owner or owner_serves(slot):
         return 0
     return max(0, view.age_ms(_not_serving_since_ms(view, slot)))
 
 
-def may_replace(view: View, group: Group, owner: Session, candidate: Candidate) -> bool:
+def may_replace(view: LeaderView, group: Group, owner: Session, candidate: Candidate) -> bool:
     """Whether this eligible member is likely to serve, and has all the data that the owner has.
     The owner is alive, and may be recovering commits that exist nowhere else."""
     report = candidate.report
@@ -81,7 +81,7 @@ def may_replace(view: View, group: Group, owner: Session, candidate: Candidate) 
     return report.progress >= own.progress
 
 
-def describe_release(view: View, slot: Slot) -> str:
+def describe_release(view: LeaderView, slot: Slot) -> str:
     """The evidence for a slot that its owner releases unasked."""
     report = view.reports.get(slot.owner, NO_REPORT)
     failure = report.detail if report.health == FAILED else ""

@@ -55,7 +55,7 @@ from coord.core.planning.drain_order import POLL_MS, DrainQueue
 from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.min_holds import MinHoldTimers
 from coord.core.planning.router_reports import REPETITION_MS, RouterReports
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.records import replace
 from coord.core.slo import OUTAGES
 from coord.core.state import ROUTED_SLOT, Cause, Group, Slot, State
@@ -113,7 +113,7 @@ class _ReleaseTimers:
         return max((now_ms - at for at in times if at is not None), default=0)
 
     def overdue(
-        self, view: View, group: Group, reports: RouterReports
+        self, view: LeaderView, group: Group, reports: RouterReports
     ) -> tuple[Sequence[tuple[Command, str]], int | None]:
         """Returns `Refuse` commands, which stop lease renewal, for the owners that missed
         `release_timeout`, and the next deadline."""
@@ -141,7 +141,7 @@ class _ReleaseTimers:
             self._prune(view)
         return list(refusals.values()), next_ms
 
-    def _prune(self, view: View) -> None:
+    def _prune(self, view: LeaderView) -> None:
         groups = view.state.groups
         self._requested_ms = {
             (name, slot, asked_index, for_routers): at_ms
@@ -155,7 +155,7 @@ class _ReleaseTimers:
 
 
 class Planner:
-    """Tracks which groups need to be checked, and when. All other input is in the `View`.
+    """Tracks which groups need to be checked, and when. All other input is in the `LeaderView`.
 
     A leader creates one when it becomes active, and another after a rollback. A new planner checks
     every group, and its timers start from zero. All times are on the lease clock. A dict whose
@@ -222,7 +222,7 @@ class Planner:
 
     # ---- input ----
 
-    def observe(self, view: View, events: Iterable[Event]) -> None:
+    def observe(self, view: LeaderView, events: Iterable[Event]) -> None:
         """Marks the groups that applied entries have changed."""
         for event in events:
             match event:
@@ -285,7 +285,7 @@ class Planner:
 
     # ---- decisions ----
 
-    def plan(self, view: View) -> list[Decision]:
+    def plan(self, view: LeaderView) -> list[Decision]:
         now_ms = view.leases.now_ms
         while self._wakeups and self._wakeups[0][0] <= now_ms:
             at_ms, name = heapq.heappop(self._wakeups)
@@ -347,7 +347,7 @@ class Planner:
             self._wakeup_of[group] = at_ms
             heapq.heappush(self._wakeups, (at_ms, group))
 
-    def _plan_end_quiet(self, view: View) -> list[Decision]:
+    def _plan_end_quiet(self, view: LeaderView) -> list[Decision]:
         """Ends the quiet period after a restore, once this leader has itself waited for all of
         it."""
         now_ms = view.leases.now_ms
@@ -359,7 +359,7 @@ class Planner:
         command = EndQuiet(at_ms=view.wall_ms, epoch=view.state.settings.epoch)
         return [Decision(command, message)] if over else []
 
-    def _plan_expiries(self, view: View) -> list[Decision]:
+    def _plan_expiries(self, view: LeaderView) -> list[Decision]:
         """Ends the sessions whose lease has expired on this node's clock, and grants their
         slots."""
         now_ms = view.leases.now_ms
@@ -408,10 +408,12 @@ class Planner:
         return decisions
 
     @staticmethod
-    def _longest_silence_ms(view: View, due: Sequence[tuple[Handle, LogIndex]]) -> int:
+    def _longest_silence_ms(view: LeaderView, due: Sequence[tuple[Handle, LogIndex]]) -> int:
         return max(view.leases.silent_ms(handle) for handle, _ in due)
 
-    def _expire_owners(self, view: View, endings: tuple[Ending, ...], detect_ms: int) -> Decision:
+    def _expire_owners(
+        self, view: LeaderView, endings: tuple[Ending, ...], detect_ms: int
+    ) -> Decision:
         command = self.complete(view, Transfer(endings=endings), detect_ms=detect_ms)
         sessions = [
             view.state.sessions[e.handle] for e in endings if e.handle in view.state.sessions
@@ -422,7 +424,7 @@ class Planner:
             f"{names} sent no heartbeat for {detect_ms} ms: {_describe_grants(view, command)}",
         )
 
-    def complete(self, view: View, command: Transfer, *, detect_ms: int = 0) -> Transfer:
+    def complete(self, view: LeaderView, command: Transfer, *, detect_ms: int = 0) -> Transfer:
         """Adds grants to a transfer's endings and releases, so that the slots change owner in one
         entry."""
         state = view.state
@@ -476,7 +478,7 @@ class Planner:
         return replace(command, grants=tuple(grants), reasons=tuple(reasons), at_ms=view.wall_ms)
 
     def _choose(
-        self, view: View, group: Group, free: dict[SlotIndex, Cause], ended: frozenset[Handle]
+        self, view: LeaderView, group: Group, free: dict[SlotIndex, Cause], ended: frozenset[Handle]
     ) -> Choice:
         if any(must_hold(group, cause) for cause in free.values()):
             return Choice(waiting=f"waiting for the group's hold of {group.spec.hold_ms} ms")
@@ -489,7 +491,7 @@ class Planner:
 
     # ---- one group ----
 
-    def _plan_group(self, view: View, group: Group) -> list[Decision]:
+    def _plan_group(self, view: LeaderView, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms
         if ended := self._plan_end_failsafe_wait(view, group):
             return ended
@@ -519,7 +521,7 @@ class Planner:
             self._wake_at(MonoMs(now_ms + recheck_ms), group.name)
         return [Decision(*decision)] if decision else []
 
-    def _plan_routers(self, view: View, group: Group) -> list[Decision]:
+    def _plan_routers(self, view: LeaderView, group: Group) -> list[Decision]:
         now_ms, slot = view.leases.now_ms, group.slots[ROUTED_SLOT]
         reports = self.router_reports.of(group, now_ms)
         plans = [routers.plan_expiries(group, reports, now_ms)]
@@ -531,7 +533,7 @@ class Planner:
                 self._wake_at(due_ms, group.name)
         return [Decision(*proposal) for proposals, _ in plans for proposal in proposals]
 
-    def _plan_end_pause(self, view: View, group: Group) -> list[Decision]:
+    def _plan_end_pause(self, view: LeaderView, group: Group) -> list[Decision]:
         """Ends a pause when its duration has elapsed: by the cluster's time or, if that cannot
         tell, since this leader first saw it."""
         pause, now_ms = group.pause, view.leases.now_ms
@@ -554,7 +556,7 @@ class Planner:
         )
         return [Decision(command, f"{group.name}: the pause is over")]
 
-    def _plan_end_failsafe_wait(self, view: View, group: Group) -> list[Decision]:
+    def _plan_end_failsafe_wait(self, view: LeaderView, group: Group) -> list[Decision]:
         """Declares the former primary stopped, once this node has itself waited for its limit."""
         record, now_ms = group.failsafe, view.leases.now_ms
         if record is None or not record.former_term:
@@ -572,7 +574,7 @@ class Planner:
             message = f"{group.name}: the last promise to its former primary has ended"
         return [Decision(EndFailsafeWait(group=group.name, term=record.former_term), message)]
 
-    def _fill_vacant(self, view: View, group: Group) -> list[Decision]:
+    def _fill_vacant(self, view: LeaderView, group: Group) -> list[Decision]:
         now_ms = view.leases.now_ms
         if group.deleting or view.state.quiet_ms:
             return []
@@ -632,7 +634,7 @@ class Planner:
         return [Decision(command, f"{group.name}: {_describe_grants(view, command)}")]
 
 
-def _describe_silence(view: View, owners: Iterable[Handle], detect_ms: int) -> str:
+def _describe_silence(view: LeaderView, owners: Iterable[Handle], detect_ms: int) -> str:
     """The evidence for an expiry, including any probe results for the owners."""
     probes = {view.probes[owner].detail: None for owner in owners if owner in view.probes}
     return "; ".join([downtime.describe(detect_ms), *list(probes)[:4]])
@@ -648,7 +650,7 @@ def _evidence(cause: Cause, silence: str, choice: Choice, reason: str) -> str:
     return f"{evidence}; {choice.waiting}" if choice.waiting else evidence
 
 
-def _describe_grants(view: View, command: Transfer) -> str:
+def _describe_grants(view: LeaderView, command: Transfer) -> str:
     """Describes the grants for the log, such as "slot 0 to gateway-2"."""
     if not command.grants and any(view.state.groups[r.group].lock for r in command.reasons):
         return "it no longer holds the lock"

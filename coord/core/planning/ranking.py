@@ -68,7 +68,7 @@ def _describe_failure(report: Report) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Probe:
+class ProbeResult:
     """The result of the leader's probe of a member's address. It never causes a failover."""
 
     ok: bool

@@ -14,13 +14,13 @@ from coord.core.planning.assignment import choose, failover_command, hold_left_m
 from coord.core.planning.catch_up import lacking, why_behind
 from coord.core.planning.failsafe_status import END_RESTORE_WAIT
 from coord.core.planning.ranking import FAILED, NO_REPORT, why_unfit
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.replication import ReplicationState
 from coord.core.state import Cause, Group, Session, Slot
 from coord.errors import Conflict, NotFound
 
 
-def get_group(view: View, name: GroupName) -> Group:
+def get_group(view: LeaderView, name: GroupName) -> Group:
     group = view.state.groups.get(name)
     if group is None:
         names = ", ".join(sorted(view.state.permanent_names())[:8]) or "none yet"
@@ -38,7 +38,7 @@ def get_slot(group: Group, slot: SlotIndex) -> Slot:
     return group.slots[slot]
 
 
-def _get_live_session(view: View, group: Group, member: str) -> Session:
+def _get_live_session(view: LeaderView, group: Group, member: str) -> Session:
     session = view.state.session_of(group.name, MemberId(member))
     if session is not None:
         return session
@@ -51,7 +51,7 @@ def _get_live_session(view: View, group: Group, member: str) -> Session:
     )
 
 
-def _check_quiet_period(view: View, name: GroupName) -> None:
+def _check_quiet_period(view: LeaderView, name: GroupName) -> None:
     if view.state.quiet_ms:
         raise Conflict(
             f"the cluster was restored from a backup, and grants nothing until the old cluster's "
@@ -62,7 +62,7 @@ def _check_quiet_period(view: View, name: GroupName) -> None:
 
 
 def _check_grantable(
-    view: View, group: Group, slot: SlotIndex, target: Session, *, asserted: bool = False
+    view: LeaderView, group: Group, slot: SlotIndex, target: Session, *, asserted: bool = False
 ) -> None:
     """Raises Conflict if a rule that an operator cannot override forbids the grant."""
     load = count_slots(view.state, group, [slot])[target.handle]
@@ -77,7 +77,7 @@ def _check_grantable(
         )
 
 
-def _check_hold(view: View, group: Group, index: SlotIndex) -> None:
+def _check_hold(view: LeaderView, group: Group, index: SlotIndex) -> None:
     slot = group.slots[index]
     if left_ms := hold_left_ms(view, group, index):
         raise Conflict(
@@ -88,7 +88,7 @@ def _check_hold(view: View, group: Group, index: SlotIndex) -> None:
 
 
 def switchover(
-    view: View,
+    view: LeaderView,
     name: GroupName,
     slot: SlotIndex,
     to: str,
@@ -200,7 +200,7 @@ def switchover(
 
 
 def failover(
-    view: View,
+    view: LeaderView,
     name: GroupName,
     slot: SlotIndex,
     to: str,
@@ -275,7 +275,7 @@ def failover(
     ), losses
 
 
-def may_yet_object(view: View, name: GroupName, member: str) -> bool:
+def may_yet_object(view: LeaderView, name: GroupName, member: str) -> bool:
     """Whether this is a database's new owner, of which it is not known yet if it needs force."""
     group, owner = view.state.groups.get(name), view.state.owner_of(name)
     if group is None or not group.data or owner is None or owner.member != member:
@@ -284,7 +284,7 @@ def may_yet_object(view: View, name: GroupName, member: str) -> bool:
     return bool(slot.starting) and not slot.forced and not _awaits_override(view, group, owner)
 
 
-def _awaits_override(view: View, group: Group, owner: Session) -> bool:
+def _awaits_override(view: LeaderView, group: Group, owner: Session) -> bool:
     """Whether this owner may be a database that refuses to open because it could lack commits."""
     report = view.reports.get(owner.handle, NO_REPORT)
     database = bool(group.data) or report.replication is not None
@@ -292,7 +292,7 @@ def _awaits_override(view: View, group: Group, owner: Session) -> bool:
 
 
 def _reassign_other_slots(
-    view: View, group: Group, slot: SlotIndex, target: Session
+    view: LeaderView, group: Group, slot: SlotIndex, target: Session
 ) -> tuple[Grant, ...]:
     """Successors for the other slots of an owner that is declared dead."""
     slots = list(group.slots)
@@ -307,7 +307,7 @@ def _reassign_other_slots(
 
 
 def list_losses(
-    view: View,
+    view: LeaderView,
     group: Group,
     slot: SlotIndex,
     target: Session,

@@ -50,7 +50,7 @@ class RouterReport:
 
 
 @dataclass(frozen=True, slots=True)
-class Withdrawal:
+class WithdrawalReport:
     term: Term
     """It applies only while the member has this term. 0: in any role."""
     heard_ms: MonoMs
@@ -64,7 +64,7 @@ class RouterReports:
         """Until then, a member may be stopping after a withdrawal under the previous leader."""
         self.timeout_factor: float = 1
         self._routers: dict[GroupName, dict[str, RouterReport]] = {}
-        self._withdrawals: dict[Handle, Withdrawal] = {}
+        self._withdrawals: dict[Handle, WithdrawalReport] = {}
 
     def of(self, group: Group, now_ms: MonoMs) -> dict[str, RouterReport]:
         """An entry for each registered router, by its ID."""
@@ -98,7 +98,7 @@ class RouterReports:
     def withdraw(self, session: Handle, term: Term, now_ms: MonoMs, *, working: bool) -> None:
         before = self._withdrawals.get(session)
         working_ms = now_ms if working else before.working_ms if before else None
-        self._withdrawals[session] = Withdrawal(term, now_ms, working_ms)
+        self._withdrawals[session] = WithdrawalReport(term, now_ms, working_ms)
 
     def is_withdrawn(self, group: Group, session: Handle, now_ms: MonoMs) -> bool:
         entry = self._withdrawals.get(session)

@@ -16,7 +16,7 @@ from coord.core.ids import MonoMs
 from coord.core.planning.moves import Proposal
 from coord.core.planning.ranking import FAILED, NO_REPORT
 from coord.core.planning.router_reports import RouterReport
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.serving import owner_serves
 from coord.core.state import ROUTED_SLOT, Group
 
@@ -61,7 +61,9 @@ def _drain_limit_ms(group: Group, report: RouterReport | None, began_ms: int) ->
     return max(1, min(limit_ms, report.silent_at_ms - began_ms))
 
 
-def plan_wait(view: View, group: Group, reports: dict[str, RouterReport], since_ms: MonoMs) -> Plan:
+def plan_wait(
+    view: LeaderView, group: Group, reports: dict[str, RouterReport], since_ms: MonoMs
+) -> Plan:
     """For a release request that waits for routers, and that this leader saw at `since_ms`."""
     slot, now_ms = group.slots[ROUTED_SLOT], view.leases.now_ms
     assert slot.release is not None

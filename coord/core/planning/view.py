@@ -8,7 +8,7 @@ from typing import NamedTuple
 from coord.core.cluster_time import WITHOUT_STEPS, Timeline
 from coord.core.ids import GroupName, Handle, LogIndex, MonoMs, SlotIndex, Term, WallMs
 from coord.core.leases import LeaseClock
-from coord.core.planning.ranking import NO_REPORT, Candidate, Probe, Report
+from coord.core.planning.ranking import NO_REPORT, Candidate, ProbeResult, Report
 from coord.core.renewal_times import RenewalTimes
 from coord.core.state import Group, Member, Session, State
 
@@ -31,7 +31,7 @@ _NO_DATABASE = Succession()
 
 
 @dataclass(slots=True, kw_only=True)  # Not frozen, which would slow down every step.
-class View:
+class LeaderView:
     """Everything that the leader knows at one instant."""
 
     state: State
@@ -43,7 +43,7 @@ class View:
     """When this leader began to plan, or last recovered from a rollback."""
     reports: Mapping[Handle, Report] = field(default_factory=dict)
     succession: Callable[[Handle], Succession] = lambda _: Succession()
-    probes: Mapping[Handle, Probe] = field(default_factory=dict)
+    probes: Mapping[Handle, ProbeResult] = field(default_factory=dict)
     """The latest probe result for each member, in groups that have `probe` set."""
     owner_progress: Mapping[GroupName, int] = field(default_factory=dict)
     """The last progress that each group's owners reported to this leader."""

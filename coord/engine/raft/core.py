@@ -9,13 +9,13 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from coord.core.ids import NodeName
-from coord.engine.interface import Entry, RaftRole
+from coord.engine.interface import RaftEntry, RaftRole
 from coord.engine.raft.validation import LogMatch
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 
 
 class RaftCore(Protocol):
-    committed: list[Entry]
+    committed: list[RaftEntry]
     """Newly committed entries. `tick` appends to it, and the caller empties it."""
     elections: int
     """How many elections this node has started."""
@@ -70,7 +70,7 @@ class RaftCore(Protocol):
 
     def set_connected(self, peer: NodeName, connected: bool) -> None: ...
 
-    def restore(self, snapshot: Snapshot) -> None:
+    def restore(self, snapshot: StoredSnapshot) -> None:
         """Marks everything up to the snapshot as applied. The log must hold its last entry."""
         ...
 

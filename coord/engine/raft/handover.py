@@ -54,7 +54,7 @@ class PeerDisk:
     """How long after the start of this node's latest sync that arrived."""
 
 
-class Handover:
+class LeaderHandover:
     """Sees messages when they arrive, because a leader whose sync hangs runs no step."""
 
     def __init__(

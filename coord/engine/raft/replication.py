@@ -27,12 +27,12 @@ from coord.engine.raft.deferral import BATCH_MAX, Deferral
 from coord.engine.raft.election import Elections
 from coord.engine.raft.membership import UNKNOWN, Membership
 from coord.engine.raft.progress import FollowerProgress
-from coord.engine.raft.sending import SMALL_BYTES, Sender
+from coord.engine.raft.sending import SMALL_BYTES, AppendSender
 from coord.engine.raft.slow_links import SlowLinks
 from coord.engine.raft.snapshot_transfer import EntryReceiver, OutgoingSnapshot, SnapshotReceiver
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 from coord.errors import BrokenInvariant, CoordError
 from coord.interfaces import Clock
 from coord.store.v1 import peer_pb2
@@ -55,7 +55,7 @@ class Replicator:
         self.ready = Ready()
         self.outgoing_snapshot: OutgoingSnapshot | None = None
         """The newest saved snapshot, for followers that need one. Never reset to None (D21)."""
-        self.sender = Sender(journal, clock, self._send, lambda: self.outgoing_snapshot)
+        self.sender = AppendSender(journal, clock, self._send, lambda: self.outgoing_snapshot)
         self.name = name
         self.membership = membership
         self.journal = journal
@@ -76,7 +76,7 @@ class Replicator:
         self._parts = EntryReceiver()
         self._replied: dict[NodeName, None] = {}
         """The followers whose replies in this step may have made room for more."""
-        self.installed: Snapshot | None = None
+        self.installed: StoredSnapshot | None = None
         """A snapshot received from the leader that is not on this node's disk yet."""
 
     def attach_core(self, core: RaftCore) -> None:
@@ -550,7 +550,7 @@ class Replicator:
                 reply.success, reply.next_index = True, snapshot.index + 1
         self._send(peer, append_reply=reply)
 
-    def _install(self, snapshot: Snapshot) -> None:
+    def _install(self, snapshot: StoredSnapshot) -> None:
         validation.reset_to_snapshot(self.journal, snapshot)
         before = self.membership.roster
         self.membership.restore(snapshot.index, snapshot.nodes)

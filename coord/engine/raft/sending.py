@@ -43,7 +43,7 @@ TRANSFER_KEPT_S = 60.0
 """An interrupted transfer can be resumed for this long. Then its snapshot is freed."""
 
 
-class Sender:
+class AppendSender:
     """The sending side of one node's replication."""
 
     core: RaftCore

@@ -9,8 +9,8 @@ import zlib
 from dataclasses import dataclass, replace
 from hashlib import sha256
 
-from coord.engine.raft.validation import Log, LogEntry, entry_at
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.raft.validation import EntryList, LogEntry, entry_at
+from coord.engine.storage.snapshot import StoredSnapshot
 from coord.engine.window import MIN_BYTES, PIECE_BYTES
 from coord.store.v1 import peer_pb2
 
@@ -24,7 +24,7 @@ class OutgoingSnapshot:
     """A saved snapshot, ready to be sent. It stays in memory until there is a newer one and is
     rarely needed, so its payload is compressed."""
 
-    snapshot: Snapshot
+    snapshot: StoredSnapshot
     """Without its payload."""
     size: int
     parts: tuple[bytes, ...]
@@ -32,7 +32,7 @@ class OutgoingSnapshot:
     digest: bytes
 
     @classmethod
-    def of(cls, snapshot: Snapshot) -> "OutgoingSnapshot":
+    def of(cls, snapshot: StoredSnapshot) -> "OutgoingSnapshot":
         payload = memoryview(snapshot.payload)
         size, digest = len(payload), sha256(payload).digest()
         starts = range(0, size, CHUNK_BYTES)
@@ -146,7 +146,7 @@ class _Receiver:
 
 
 class EntryReceiver(_Receiver):
-    def add(self, log: Log, append: peer_pb2.Append) -> peer_pb2.Append:
+    def add(self, log: EntryList, append: peer_pb2.Append) -> peer_pb2.Append:
         """Takes the append's part. Returns the ordinary append that it amounts to."""
         index, raft_term = append.previous_index + 1, append.part.raft_term
         result = peer_pb2.Append(
@@ -164,12 +164,12 @@ class EntryReceiver(_Receiver):
 
 
 class SnapshotReceiver(_Receiver):
-    def add(self, chunk: peer_pb2.SnapshotChunk) -> Snapshot | None:
+    def add(self, chunk: peer_pb2.SnapshotChunk) -> StoredSnapshot | None:
         """Returns the snapshot once it is complete and its digest matches."""
         identity = (chunk.last_index, chunk.last_term, chunk.total_bytes, chunk.digest)
         if not self._add(identity, chunk) or not is_intact(payload := self._take(), chunk.digest):
             return None
-        return Snapshot(
+        return StoredSnapshot(
             index=chunk.last_index,
             raft_term=chunk.last_term,
             previous_index=chunk.previous_index,

@@ -28,14 +28,14 @@ from coord.engine.interface import (
 )
 from coord.engine.raft.core import RaftCore
 from coord.engine.raft.disk_health import DiskHealth
-from coord.engine.raft.handover import Handover
+from coord.engine.raft.handover import LeaderHandover
 from coord.engine.raft.membership import Membership
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot
 from coord.engine.raft.validation import LogEntry, entry_at, reconcile
 from coord.engine.settings import LOW_SPACE_SHARE, EngineSettings
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import SnapshotStore, StoredSnapshot
 from coord.engine.stored_log import tail_of
 from coord.errors import BrokenInvariant, TooMuch
 from coord.interfaces import Clock, Disk
@@ -87,7 +87,7 @@ class Stepper(ABC):
             Membership(name, initial_nodes), name, self._journal, settings, clock
         )
         self._health = DiskHealth(settings, clock, disk)
-        self._handover = Handover(self._replicator, self._health, settings, clock)
+        self._handover = LeaderHandover(self._replicator, self._health, settings, clock)
         self._replicator.elections.has_better_candidate = self._handover.has_better_candidate
         self._unsynced_outbox: Sequence[tuple[NodeName, peer_pb2.Raft]] = ()
         self._linked: set[NodeName] = set()
@@ -447,7 +447,7 @@ class Stepper(ABC):
     def save(self, snapshot: StateSnapshot) -> None:
         previous = self._entry(snapshot.index - 1)
         self._save(
-            Snapshot(
+            StoredSnapshot(
                 index=snapshot.index,
                 raft_term=snapshot.raft_term,
                 previous_index=previous[1] if previous else 0,
@@ -468,7 +468,7 @@ class Stepper(ABC):
             if entry is None or entry[1] == index:
                 return entry
 
-    def _save(self, snapshot: Snapshot) -> None:
+    def _save(self, snapshot: StoredSnapshot) -> None:
         """Never replaces a newer snapshot with an older one, whichever thread comes first."""
         with self._saving:
             saved = self._replicator.outgoing_snapshot

@@ -19,13 +19,13 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from coord.core.ids import LogIndex, NodeName
-from coord.engine.interface import COMMIT_WAIT_SHARE, Contradiction, Entry, RaftRole
+from coord.engine.interface import COMMIT_WAIT_SHARE, Contradiction, RaftEntry, RaftRole
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.stepper import Stepper, current
 from coord.engine.raft.validation import CONTRADICTION_REMEDY, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 from coord.engine.stored_log import COMMAND, command_of
 from coord.errors import BrokenInvariant
 from coord.interfaces import Clock, Disk, RandomSource
@@ -97,7 +97,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         self._rng = rng
         self._replicator = replicator
         self.peers: dict[NodeName, _Peer] = {}
-        self.committed: list[Entry] = []
+        self.committed: list[RaftEntry] = []
         self.elections = 0
         self._sent_commit = 0
         shortest_s = settings.election_min_ms / 1000
@@ -186,7 +186,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
         node = self.peers.setdefault(peer, _Peer(peer))
         (self.__connectedNodes.add if connected else self.__connectedNodes.discard)(node)
 
-    def restore(self, snapshot: Snapshot) -> None:
+    def restore(self, snapshot: StoredSnapshot) -> None:
         self.__raftCommitIndex = self.__raftLastApplied = snapshot.index
 
     def append(self, command: bytes) -> int:
@@ -327,7 +327,7 @@ class SyncObj(library.SyncObj):  # type: ignore[misc]
                     f"entry {self.__raftLastApplied + 1} is committed but missing from the log"
                 )
             for stored, index, raft_term in entries:
-                self.committed.append(Entry(LogIndex(index), raft_term, command_of(stored)))
+                self.committed.append(RaftEntry(LogIndex(index), raft_term, command_of(stored)))
                 self.__raftLastApplied = index
         if self.__raftCommitIndex == self._sent_commit:
             return False

@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 
 from coord.engine.interface import Contradiction, RolledBack
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 from coord.errors import StorageError
 from coord.store.v1 import peer_pb2
 
@@ -24,7 +24,7 @@ CONTRADICTION_REMEDY = (
 )
 
 
-class Log(Protocol):
+class EntryList(Protocol):
     """Consecutive entries, indexed by list position. There is always at least one."""
 
     def __len__(self) -> int: ...
@@ -52,12 +52,12 @@ class LogMismatch:
     raft_term: int
 
 
-def entry_at(log: Log, index: int) -> LogEntry | None:
+def entry_at(log: EntryList, index: int) -> LogEntry | None:
     position = index - log[0][1]
     return log[position] if 0 <= position < len(log) else None
 
 
-def last_possible_match(log: Log, index: int, raft_term: int) -> LogEntry:
+def last_possible_match(log: EntryList, index: int, raft_term: int) -> LogEntry:
     """The last entry at or before `index` with a term of at most `raft_term`, else the first.
 
     A log that contains (index, raft term) can match this one only up to that entry. Terms never
@@ -73,14 +73,16 @@ def last_possible_match(log: Log, index: int, raft_term: int) -> LogEntry:
     return log[low]
 
 
-def next_to_try(log: Log, index: int, raft_term: int) -> int:
+def next_to_try(log: EntryList, index: int, raft_term: int) -> int:
     """The next index for a follower whose log can match only up to (index, raft term). If the
     result is not after this log's first entry, the follower needs a snapshot."""
     possible = last_possible_match(log, index, raft_term)
     return possible[1] + 1 if possible[1] <= index and possible[2] <= raft_term else possible[1]
 
 
-def match_append(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMatch | LogMismatch:
+def match_append(
+    log: EntryList, commit_index: int, append: peer_pb2.Append
+) -> LogMatch | LogMismatch:
     """Matches the current leader's append against the local log (D5, D14).
 
     The library would truncate everything after `previous_index`, even identical entries, and
@@ -109,7 +111,7 @@ def match_append(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMat
     return LogMatch(previous, entries, min(append.commit_index, acked), acked)
 
 
-def is_heartbeat(log: Log, commit_index: int, append: peer_pb2.Append) -> bool:
+def is_heartbeat(log: EntryList, commit_index: int, append: peer_pb2.Append) -> bool:
     """The append brings nothing new and matches the end of the log, as most appends do."""
     last = log[-1]
     return (
@@ -131,13 +133,13 @@ def is_contiguous(append: peer_pb2.Append) -> bool:
     )
 
 
-def needs_snapshot(log: Log, commit_index: int, chunk: peer_pb2.SnapshotChunk) -> bool:
+def needs_snapshot(log: EntryList, commit_index: int, chunk: peer_pb2.SnapshotChunk) -> bool:
     """False for a late or repeated snapshot, which would undo newer commits (D15)."""
     local = entry_at(log, chunk.last_index)
     return chunk.last_index > commit_index and (local is None or local[2] != chunk.last_term)
 
 
-def check_snapshot(log: Log, commit_index: int, chunk: peer_pb2.SnapshotChunk) -> None:
+def check_snapshot(log: EntryList, commit_index: int, chunk: peer_pb2.SnapshotChunk) -> None:
     """Raises Contradiction if the snapshot's last entry differs from a committed one."""
     local = entry_at(log, chunk.last_index)
     if local is not None and local[2] != chunk.last_term:
@@ -165,7 +167,7 @@ def check_rollback(last_index: int, raft_term: int, acked_index: int, sent_in: i
         )
 
 
-def reconcile(journal: Journal, snapshot: Snapshot | None) -> None:
+def reconcile(journal: Journal, snapshot: StoredSnapshot | None) -> None:
     """Makes the journal continue the snapshot, after a crash at any point (D4).
 
     Entries after the snapshot are kept, because they may have been acknowledged. If the journal
@@ -193,7 +195,7 @@ def reconcile(journal: Journal, snapshot: Snapshot | None) -> None:
         reset_to_snapshot(journal, snapshot)
 
 
-def reset_to_snapshot(journal: Journal, snapshot: Snapshot) -> None:
+def reset_to_snapshot(journal: Journal, snapshot: StoredSnapshot) -> None:
     """Replaces the log with the snapshot's last two entries, which the library needs."""
     journal.clear()
     if snapshot.previous_index > 0:

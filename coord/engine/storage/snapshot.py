@@ -33,7 +33,7 @@ _REMEDY = (
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class StoredSnapshot:
     """The state after entry `index`, and what the log needs to continue from there."""
 
     index: int
@@ -53,7 +53,7 @@ class SnapshotStore:
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
 
-    def load(self) -> Snapshot | None:
+    def load(self) -> StoredSnapshot | None:
         """None if there is none. Raises StorageError if it is unreadable or damaged."""
         try:
             if NAME not in self._disk.names():
@@ -63,7 +63,7 @@ class SnapshotStore:
             raise StorageError(f"{NAME} cannot be read: {error}. {_REMEDY}", file=NAME) from error
         return _decode(data)
 
-    def save(self, snapshot: Snapshot) -> None:
+    def save(self, snapshot: StoredSnapshot) -> None:
         """Durable on return. Raises StorageError if the disk fails; the old one stays intact."""
         head = _HEAD.pack(
             _MAGIC,
@@ -91,7 +91,7 @@ class SnapshotStore:
             ) from error
 
 
-def _decode(data: bytes) -> Snapshot:
+def _decode(data: bytes) -> StoredSnapshot:
     if len(data) >= _HEAD.size + _DIGEST_BYTES and data[:4] == _MAGIC:
         _, version, index, term, previous, previous_term, command_size, size = _HEAD.unpack_from(
             data
@@ -107,5 +107,5 @@ def _decode(data: bytes) -> Snapshot:
             payload = bytes(body[_HEAD.size + command_size :][:size])
             nodes = bytes(body[_HEAD.size + command_size + size :])
             if len(command) == command_size and len(payload) == size:
-                return Snapshot(index, term, previous, previous_term, command, payload, nodes)
+                return StoredSnapshot(index, term, previous, previous_term, command, payload, nodes)
     raise StorageError(f"{NAME} is damaged: its digest does not match. {_REMEDY}", file=NAME)

@@ -57,7 +57,7 @@ class LevelRaiser:
             self._retry.propose(self._proposer, command, now_ms)
 
 
-class Bootstrap:
+class ClusterBootstrap:
     """Proposes, during one leadership, what this node's configuration has and the state lacks."""
 
     def __init__(

@@ -54,7 +54,7 @@ from coord.core.planning.assignment import ended_holds
 from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Planner
 from coord.core.planning.ranking import NO_REPORT, why_unfit
-from coord.core.planning.view import Succession, View
+from coord.core.planning.view import LeaderView, Succession
 from coord.core.progress import OwnerProgress
 from coord.core.records import replace
 from coord.core.renewal_times import RenewalTimes
@@ -65,7 +65,7 @@ from coord.errors import CoordError, InvalidArgument, TooMuch
 from coord.node import receipts
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import RenewalBatch, report_from_proto, window_ms
-from coord.node.leader.bootstrap import LEVEL_WAIT_MS, Bootstrap, LevelRaiser
+from coord.node.leader.bootstrap import LEVEL_WAIT_MS, ClusterBootstrap, LevelRaiser
 from coord.node.leader.member_reports import MemberReports
 from coord.node.leader.proposer import Origin, Proposer, Retry
 from coord.node.leader.reads import READ_BIT, Reads
@@ -143,7 +143,7 @@ class Leadership:
     its role ends. Times are on the engine's clock, except `MonoMs`, which is on the lease clock."""
 
     def __init__(
-        self, node: LeaderContext, bootstrap: Bootstrap, raft_term: int, now_ms: int
+        self, node: LeaderContext, bootstrap: ClusterBootstrap, raft_term: int, now_ms: int
     ) -> None:
         self._node = node
         self.raft_term = raft_term
@@ -441,8 +441,8 @@ class Leadership:
         routers = self.planner.router_reports if self.planner else None
         return self.members.succession(state, routers, self._node.leases, session)
 
-    def view(self, state: State) -> View:
-        return View(
+    def view(self, state: State) -> LeaderView:
+        return LeaderView(
             state=state,
             leases=self._node.leases,
             renewals=self._node.renewals,
@@ -544,7 +544,7 @@ class Leadership:
             if not self._node.proposer.propose(part):
                 return
 
-    def _complete_requests(self, planner: Planner, view: View, now_ms: int) -> None:
+    def _complete_requests(self, planner: Planner, view: LeaderView, now_ms: int) -> None:
         while self._requests:
             origin, request_id, data = self._requests.popleft()
             try:
@@ -629,7 +629,7 @@ class Leadership:
         return max(0, min(delays)) if delays else None
 
 
-def _ended_holds(view: View, command: Open) -> tuple[Term, ...]:
+def _ended_holds(view: LeaderView, command: Open) -> tuple[Term, ...]:
     group = view.state.groups.get(command.opening.group)
     return ended_holds(view, group) if command.opening.lock and group and group.spec.hold_ms else ()
 

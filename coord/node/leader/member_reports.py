@@ -10,11 +10,11 @@ from coord.core.ids import (
     MonoMs,
 )
 from coord.core.leases import LeaseClock
-from coord.core.planning.ranking import NO_REPORT, Probe, Report
+from coord.core.planning.ranking import NO_REPORT, ProbeResult, Report
 from coord.core.planning.router_reports import RouterReports
 from coord.core.planning.view import Succession
 from coord.core.state import State
-from coord.node.interface import MemberFacts
+from coord.node.interface import SessionFacts
 from coord.node.leader.usability import any_successor_is_complete, why_unusable
 from coord.store.v1 import peer_pb2
 from coord.wire.diagnostics import find_obstacle, name_group
@@ -32,7 +32,7 @@ class MemberReports:
         through different nodes. The health of a session without an entry is unknown."""
         self.reports: dict[Handle, Report] = {}
         """The newest report of each session that has ever sent one that was not empty."""
-        self.probes: dict[Handle, Probe] = {}
+        self.probes: dict[Handle, ProbeResult] = {}
         """The latest result of probing each member's address. It is shown, but decides nothing."""
         self.opened_ms: dict[Handle, MonoMs] = {}
         """When each session opened, if the leader was active and the group has `start_grace`."""
@@ -85,13 +85,13 @@ class MemberReports:
     def await_promotable(self, session: Handle, now_ms: MonoMs) -> None:
         self._target_until_ms[session] = now_ms + TARGET_MS
 
-    def facts(self, session: Handle, leases: LeaseClock) -> MemberFacts | None:
+    def facts(self, session: Handle, leases: LeaseClock) -> SessionFacts | None:
         """A live session's report and lease times."""
         silent_ms = leases.silent_ms(session)
         if silent_ms < 0:
             return None
         probe = self.probes.get(session)
-        return MemberFacts(
+        return SessionFacts(
             report=self.reports.get(session, NO_REPORT),
             silent_ms=silent_ms,
             lease_left_ms=leases.left_ms(session),

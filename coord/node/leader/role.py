@@ -11,15 +11,15 @@ from coord.core.ids import (
     NodeName,
 )
 from coord.core.leases import LeaseClock
-from coord.core.planning.ranking import Probe, Report
+from coord.core.planning.ranking import ProbeResult, Report
 from coord.core.planning.router_reports import RouterReports
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Group, Settings, State
 from coord.core.vouching import Expiry
 from coord.engine.interface import Engine, LeaderStatus
 from coord.node.cluster_clock import ClusterClock
-from coord.node.interface import MemberFacts
-from coord.node.leader.bootstrap import Bootstrap, LevelRaiser
+from coord.node.interface import SessionFacts
+from coord.node.leader.bootstrap import ClusterBootstrap, LevelRaiser
 from coord.node.leader.leadership import LeaderContext, LeaderPhase, Leadership
 from coord.node.leader.member_reports import MemberReports
 from coord.node.leader.proposer import LeaderOutput, Origin, Proposer
@@ -70,7 +70,7 @@ class Leader:
         That is harmless, because a deposed leader can commit nothing."""
         self._settings = settings
         self._groups = groups
-        """The settings and groups of this node's `cluster.toml`, which `Bootstrap` proposes."""
+        """The settings and groups of this node's `cluster.toml`, for `ClusterBootstrap`."""
 
     # ---- leadership ----
 
@@ -91,7 +91,9 @@ class Leader:
             self._leadership.check_caught_up(status.noop_index, state, now_ms)
             return []
         self._step_down()
-        bootstrap = Bootstrap(self._settings, self._groups, node.clock, node.proposer, node.levels)
+        bootstrap = ClusterBootstrap(
+            self._settings, self._groups, node.clock, node.proposer, node.levels
+        )
         self._leadership = Leadership(node, bootstrap, status.raft_term, now_ms)
         return [peer.name for peer in node.engine.status().peers if peer.connected]
 
@@ -130,7 +132,7 @@ class Leader:
     def reads(self) -> Reads | None:
         return self._leadership.reads if self._leadership else None
 
-    def record_probe(self, state: State, session: Handle, probe: Probe) -> None:
+    def record_probe(self, state: State, session: Handle, probe: ProbeResult) -> None:
         if self._leadership and self.phase is LeaderPhase.ACTIVE and session in state.sessions:
             self._leadership.members.probes[session] = probe
 
@@ -177,7 +179,7 @@ class Leader:
         """Whether this node has received a report of the session since it became leader."""
         return session in self._members.sequences
 
-    def facts(self, session: Handle) -> MemberFacts | None:
+    def facts(self, session: Handle) -> SessionFacts | None:
         """A live session's report and lease times; complete only on the leader."""
         return self._members.facts(session, self.context.leases)
 
@@ -188,7 +190,7 @@ class Leader:
             return ""
         return self._leadership.succession(state, handle).unusable
 
-    def view(self, state: State) -> View:
+    def view(self, state: State) -> LeaderView:
         """Raises NotLeader on a follower."""
         if self._leadership is None:
             raise not_leader()

@@ -16,7 +16,7 @@ from coord.core.levels import VOUCHING_LEVEL
 from coord.core.nodes import Roster
 from coord.core.planning.ranking import NO_REPORT, Report
 from coord.core.state import State
-from coord.core.vouching import Consents, Expiry, Poll, Request, UnappliedLog, Voter, Voters
+from coord.core.vouching import Consents, Expiry, Poll, UnappliedLog, Voter, Voters, VouchRequest
 from coord.engine.interface import Engine
 from coord.interfaces import Clock
 from coord.node.heartbeats import report_to_proto
@@ -233,7 +233,7 @@ class Exchange:
             return []
         log, now_ms, handles = self._read_tail(state).log, self.now_ms(), []
         for beat in message.beats:
-            request = Request(
+            request = VouchRequest(
                 Handle(beat.handle),
                 LogIndex(beat.renewed_index),
                 beat.wait_ms,

@@ -9,7 +9,7 @@ from coord.core.commands import SetDrain
 from coord.core.ids import SlotIndex
 from coord.core.planning.assignment import rank_for
 from coord.core.planning.ranking import why_unfit
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Group, Session
 from coord.node.interface import Coordinator
 from coord.server.admin.queries import find_group
@@ -42,7 +42,7 @@ def _is_drained(session: Session, drain: SetDrain) -> bool:
 
 
 def _departures(
-    view: View, group: Group, drains: Collection[SetDrain]
+    view: LeaderView, group: Group, drains: Collection[SetDrain]
 ) -> list[admin_pb2.Departure]:
     sessions = view.state.sessions_in(group.name)
     drained = {s.handle: s for s in sessions for drain in drains if _is_drained(s, drain)}

@@ -26,7 +26,7 @@ from coord.core.warnings import ClusterCode, StatusWarning
 from coord.errors import NotFound, Unavailable
 from coord.interfaces import Clock
 from coord.node.client_certificates import client_certificates
-from coord.node.interface import Coordinator, MemberFacts
+from coord.node.interface import Coordinator, SessionFacts
 from coord.node.receipts import receipt_warnings
 from coord.server.admin.configuration import config_warnings
 from coord.server.admin.diagnostics import add_diagnostics
@@ -378,7 +378,7 @@ HEALTH: Final = (
     types_pb2.HEALTH_DEGRADED,
     types_pb2.HEALTH_FAILED,
 )
-FactsLookup = Callable[[Handle], MemberFacts | None]
+FactsLookup = Callable[[Handle], SessionFacts | None]
 """Returns what the leader knows about a live session beyond the replicated state."""
 
 
@@ -431,7 +431,7 @@ def members_to_proto(state: State, group: Group, facts: FactsLookup) -> list[typ
     return messages
 
 
-def _add_leader_facts(message: types_pb2.Member, member_facts: MemberFacts) -> None:
+def _add_leader_facts(message: types_pb2.Member, member_facts: SessionFacts) -> None:
     message.health = HEALTH[member_facts.report.health]
     message.detail = member_facts.report.detail
     if member_facts.report.progress >= 0:

@@ -39,7 +39,7 @@ from coord.server.member.sessions import SessionCommands
 from coord.server.member.shared_ids import SharedIds
 from coord.server.member.unary import UnaryHandler
 from coord.server.monitoring.ack_latency import AckLatency
-from coord.server.rpc.admission import LARGE_BYTES, Admission
+from coord.server.rpc.admission import LARGE_BYTES, CallAdmission
 from coord.server.rpc.auth import audit_actor
 from coord.server.rpc.context import Context, handler_timeout_ms
 from coord.server.rpc.headers import Headers
@@ -56,7 +56,7 @@ BACKLOG_MAX: Final = 8
 """After a stall, each stream holds a few heartbeats, and the Open that follows them is urgent. So a
 stream may send this many single excess heartbeats without waiting. Each renewal restores one."""
 COMMAND_BYTES: Final = 2048
-"""A longer request counts as several against `Admission.member_commands`."""
+"""A longer request counts as several against `CallAdmission.member_commands`."""
 
 
 @dataclass(slots=True)
@@ -75,7 +75,7 @@ class _Tasks:
 WITHDRAW_TIMEOUT_MS: Final = 5_000
 
 
-class MemberService(member_pb2_grpc.MemberServiceServicer):
+class MemberServicer(member_pb2_grpc.MemberServiceServicer):
     def __init__(
         self,
         coordinator: Coordinator,
@@ -83,7 +83,7 @@ class MemberService(member_pb2_grpc.MemberServiceServicer):
         *,
         clock: Clock,
         rng: RandomSource,
-        admission: Admission,
+        admission: CallAdmission,
         renewals: RenewalFilter,
         heartbeat_ms: int = 0,
         waiting_max: int = WAITING_MAX,

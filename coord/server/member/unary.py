@@ -35,7 +35,7 @@ from coord.server.rpc.headers import Headers
 
 UNARY_SESSIONS_MAX: Final = 100_000
 WAITING_MAX: Final = 20_000
-"""Calls that may wait for their ack: the total of `Admission.member_calls`."""
+"""Calls that may wait for their ack: the total of `CallAdmission.member_calls`."""
 
 
 class _Ack(NamedTuple):

@@ -18,7 +18,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from coord.core.events import Event, GroupChanged
 from coord.core.ids import GroupName, Handle
-from coord.core.planning.ranking import Probe
+from coord.core.planning.ranking import ProbeResult
 from coord.core.state import Session
 from coord.net.addresses import validate_address
 from coord.node.interface import Coordinator
@@ -111,7 +111,7 @@ class Prober:
             attempt = Attempt()
             healthy, result = await probe_address(session.address, spec, TIMEOUT_MS)
             if healthy or not attempt.shortage():
-                self._coordinator.record_probe(session.handle, Probe(healthy, result))
+                self._coordinator.record_probe(session.handle, ProbeResult(healthy, result))
         finally:
             del self._running[session.handle]
 

@@ -5,7 +5,7 @@ import logging
 from coord.errors import Unavailable
 from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
-from coord.server.member.service import MemberService
+from coord.server.member.service import MemberServicer
 from coord.server.rpc.interceptor import Interceptor
 from coord.system.polling import pause
 
@@ -13,7 +13,7 @@ log = logging.getLogger("coord.server.members")
 
 
 async def report_stalls(
-    coordinator: Coordinator, members: MemberService, interceptor: Interceptor
+    coordinator: Coordinator, members: MemberServicer, interceptor: Interceptor
 ) -> None:
     """Runs until it is cancelled.
 

@@ -2,7 +2,7 @@
 it has no majority.
 
 There is no queue. Each message is the difference between the cluster's history and status, and
-the `Progress` of earlier deliveries, so a new leader needs nothing else from the old one.
+the `NotifierProgress` of earlier deliveries, so a new leader needs nothing else from the old one.
 """
 
 # ruff: noqa: N802 -- rpcs are named as in the .proto files
@@ -24,7 +24,7 @@ from coord.server.node_list import recent_reports
 from coord.server.notifications import messages, webhook
 from coord.server.notifications.lasting import LastingWarnings
 from coord.server.notifications.pacing import Pacing
-from coord.server.notifications.progress import Progress
+from coord.server.notifications.progress import NotifierProgress
 from coord.server.notifications.warnings import NO_SETTING, violations_of
 from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
@@ -54,7 +54,7 @@ class Notifier:
         self._config = config
         self._url_file = config.notifications.url_file if config else None
         self._reconfigured = asyncio.Event()
-        self._progress: Progress | None = None
+        self._progress: NotifierProgress | None = None
         """None while notifications are off."""
         self._url = self._file_problem = self._delivery_problem = ""
         """There is no URL while the file has a problem."""
@@ -79,7 +79,7 @@ class Notifier:
         """Runs until cancelled. Without a `url_file`, it only waits for `configure`."""
         if self._config is None:
             return
-        progress = Progress(self._config.data_dir(self._coordinator.name))
+        progress = NotifierProgress(self._config.data_dir(self._coordinator.name))
         while True:
             self._reconfigured.clear()
             if self._url_file is None:
@@ -147,7 +147,7 @@ class Notifier:
             self._pacing.retry_now()
         self._url, self._file_problem = url, problem
 
-    async def _step(self, progress: Progress, dispatch: Dispatch) -> None:
+    async def _step(self, progress: NotifierProgress, dispatch: Dispatch) -> None:
         coordinator = self._coordinator
         # Also from nodes that have died since their last report.
         progress.adopt_newest(report.notifier for report in coordinator.nodes())
@@ -175,7 +175,7 @@ class Notifier:
             text = messages.describe_no_majority(self._cluster, self._coordinator.name, seconds)
             self._said_cut_off = await self._deliver(text, content=self._cut_off_s)
 
-    async def _lead(self, progress: Progress, dispatch: Dispatch) -> None:
+    async def _lead(self, progress: NotifierProgress, dispatch: Dispatch) -> None:
         term = self._coordinator.header().raft_term
         if term != self._leading_term:
             self._leading_term, self._searched_index = term, 0
@@ -200,7 +200,7 @@ class Notifier:
         elif not progress.record.sequence:  # From now on, no clock decides what is new.
             progress.advance(term, index, {}, ())
 
-    async def _observe_warnings(self, progress: Progress, dispatch: Dispatch) -> None:
+    async def _observe_warnings(self, progress: NotifierProgress, dispatch: Dispatch) -> None:
         request, began_s = admin_pb2.GetStatusRequest(omit_healthy_locks=True), _now_s()
         state = self._coordinator.state
         wait_s = (len(state.permanent_names()) + len(state.sessions)) * STATUS_EVERY_PER_ITEM_S

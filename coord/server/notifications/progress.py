@@ -25,7 +25,7 @@ FILE_NAME: Final = "notified"
 SUMMARY_CHARS_MAX: Final = 150
 
 
-class Progress:
+class NotifierProgress:
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE_NAME
         self.record = peer_pb2.Notified()

@@ -37,10 +37,10 @@ STATUS_GAP_S: Final = 5.0
 STREAMS_PER_CLIENT: Final = 5_000
 CALLS_PER_CLIENT: Final = 1_000
 LARGE_BYTES: Final = 8 << 10
-"""Larger messages count against `Admission.buffers`, and are parsed only within a share."""
+"""Larger messages count against `CallAdmission.buffers`, and are parsed only within a share."""
 
 
-class Admission:
+class CallAdmission:
     def __init__(self) -> None:
         self.clock = clock = SystemClock()
         self.reads = LoopShare(clock, READS_SHARE, overhead_s=CALL_OVERHEAD_S)

@@ -33,7 +33,7 @@ class Permission(Enum):
 
     READ = "read"
     JOIN = "join"
-    """Act as a member. `Caller.check_group` decides in which groups."""
+    """Act as a member. `ApiCaller.check_group` decides in which groups."""
     ROUTE = "route"
     """Register as a router, which can delay a planned move. The groups are checked as for JOIN."""
     OPERATE = "operate"
@@ -112,7 +112,7 @@ NO_HTTP_CREDENTIALS: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Caller:
+class ApiCaller:
     """An authenticated caller."""
 
     identity: str = ""
@@ -137,13 +137,13 @@ class Caller:
             raise PermissionDenied("this session was opened by another identity")
 
 
-CALLER: Final[ContextVar[Caller]] = ContextVar("caller")
+CALLER: Final[ContextVar[ApiCaller]] = ContextVar("caller")
 """Set by the interceptor for the call's task and all tasks that it starts."""
 
 
-def current_caller() -> Caller:
+def current_caller() -> ApiCaller:
     """The caller of the current rpc. Outside an rpc it is the node itself, with full access."""
-    return CALLER.get(Caller())
+    return CALLER.get(ApiCaller())
 
 
 @dataclass(slots=True)
@@ -184,7 +184,8 @@ class Authorizer:
     def set_access(self, entries: Collection[Access]) -> None:
         """Replaces the access entries, effective from the next call."""
         self._callers = {
-            entry.name: Caller(entry.name, entry.role, frozenset(entry.groups)) for entry in entries
+            entry.name: ApiCaller(entry.name, entry.role, frozenset(entry.groups))
+            for entry in entries
         }
         self._tokens = {entry.token_sha256: entry.name for entry in entries if entry.token_sha256}
         for name in self._buckets.keys() - self._callers.keys() - self._nodes:
@@ -196,7 +197,7 @@ class Authorizer:
 
     # ---- authentication ----
 
-    def check_stream(self, context: Context, caller: Caller | None) -> None:
+    def check_stream(self, context: Context, caller: ApiCaller | None) -> None:
         """Raises Unavailable, as a failed handshake would, if the connection's CA has been removed,
         or if its credentials no longer stand for `caller`."""
         properties = context.auth_context()
@@ -213,10 +214,10 @@ class Authorizer:
                 "again with a certificate of the current CA"
             )
 
-    def authenticate(self, context: Context, *, is_stream: bool = False) -> Caller:
+    def authenticate(self, context: Context, *, is_stream: bool = False) -> ApiCaller:
         """Raises Unauthenticated, PermissionDenied, or Unavailable for a removed CA."""
         if self._insecure:
-            return Caller()
+            return ApiCaller()
         properties = context.auth_context()
         chain = _chain_in(properties)
         self._check_chain(chain)
@@ -225,7 +226,7 @@ class Authorizer:
             self.certificates.note_call(context, chain, is_stream=is_stream)
         return caller
 
-    def _from_call(self, context: Context, properties: Mapping[str, Iterable[bytes]]) -> Caller:
+    def _from_call(self, context: Context, properties: Mapping[str, Iterable[bytes]]) -> ApiCaller:
         for key, value in context.invocation_metadata() or ():
             if key == "authorization":
                 return self.authenticate_bearer(str(value))
@@ -237,10 +238,10 @@ class Authorizer:
 
     def _from_certificate(
         self, uris: Sequence[str], hosts: Sequence[str], common_names: Sequence[str]
-    ) -> Caller:
+    ) -> ApiCaller:
         """Finds the caller by its certificate's names. Raises Unauthenticated, PermissionDenied."""
         if node := next((host for host in hosts if self._is_node(host)), ""):
-            return Caller(node)
+            return ApiCaller(node)
         clients = [uri.removeprefix(CLIENT_URI) for uri in uris if uri.startswith(CLIENT_URI)]
         names = clients or hosts or common_names
         caller = next((self._callers[name] for name in names if name in self._callers), None)
@@ -261,26 +262,26 @@ class Authorizer:
     def _is_node(self, host: str) -> bool:
         return host in self._nodes or host.lower() == self.node_wildcard
 
-    def _from_browser_certificate(self, trust_version: int, *names: Sequence[str]) -> Caller:
+    def _from_browser_certificate(self, trust_version: int, *names: Sequence[str]) -> ApiCaller:
         if trust_version != self._trust_version:
             raise Unauthenticated("a CA was removed; sign in again")
         return self._from_certificate(*names)
 
-    def authenticate_bearer(self, authorization: str) -> Caller:
+    def authenticate_bearer(self, authorization: str) -> ApiCaller:
         """Raises Unauthenticated unless the header is "Bearer" with an access entry's token."""
         kind, _, token = authorization.partition(" ")
         return self._from_token_digest(
             token_digest(token.strip()) if kind.lower() == "bearer" else ""
         )
 
-    def _from_token_digest(self, digest: str) -> Caller:
+    def _from_token_digest(self, digest: str) -> ApiCaller:
         # The lookup is by digest, so its timing reveals nothing about the token.
         name = self._tokens.get(digest)
         if name is None:
             raise Unauthenticated("this token is not known here; it may have been replaced")
         return self._callers[name]
 
-    def authenticate_page(self, token: str, certificate: Mapping[str, Any] | None) -> Caller:
+    def authenticate_page(self, token: str, certificate: Mapping[str, Any] | None) -> ApiCaller:
         """Identifies the visitor of a protected HTTP page. Raises as `caller_resolver`."""
         if not (token or certificate):
             raise Unauthenticated(NO_HTTP_CREDENTIALS)
@@ -288,7 +289,7 @@ class Authorizer:
 
     def caller_resolver(
         self, token: str, certificate: Mapping[str, Any] | None
-    ) -> Callable[[], Caller]:
+    ) -> Callable[[], ApiCaller]:
         """Authenticates a dashboard sign-in by token or, without one, by the browser's certificate
         in the format of `ssl.getpeercert`.
 
@@ -299,7 +300,7 @@ class Authorizer:
         if token:
             resolve = partial(self._from_token_digest, token_digest(token.strip()))
         elif self._insecure:
-            resolve = partial(Caller)
+            resolve = partial(ApiCaller)
         elif not certificate:  # The entry "*" may be meant only for those who have a certificate.
             raise Unauthenticated(NO_HTTP_CREDENTIALS)
         else:
@@ -317,7 +318,7 @@ class Authorizer:
 
     # ---- authorization ----
 
-    def authorize(self, method: str, caller: Caller) -> None:
+    def authorize(self, method: str, caller: ApiCaller) -> None:
         """Raises PermissionDenied, or TooMuch if the caller exceeds its rate limit."""
         permission = RPC_PERMISSIONS.get(method)
         if not self.is_allowed(method, caller):
@@ -330,7 +331,7 @@ class Authorizer:
         if caller.identity and permission is not Permission.JOIN:
             self._count_call(caller.identity)
 
-    def is_allowed(self, method: str, caller: Caller) -> bool:
+    def is_allowed(self, method: str, caller: ApiCaller) -> bool:
         return RPC_PERMISSIONS.get(method) in ROLE_PERMISSIONS[caller.role]
 
     def _count_call(self, identity: str) -> None:

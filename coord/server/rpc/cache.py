@@ -20,7 +20,7 @@ SLOTS_MIN: Final = 64
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
+class _CachedReply:
     started_s: float
     reply: asyncio.Future[bytes | None]
     """None: the computation failed or was cancelled."""
@@ -35,7 +35,7 @@ class ReplyCache:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._entries: dict[Hashable, _Entry] = {}
+        self._entries: dict[Hashable, _CachedReply] = {}
 
     async def get(
         self, key: Hashable, arrived_s: float, compute: Callable[[], Awaitable[bytes]]
@@ -53,7 +53,7 @@ class ReplyCache:
     async def _compute(self, key: Hashable, compute: Callable[[], Awaitable[bytes]]) -> bytes:
         loop = asyncio.get_running_loop()
         started_s = self._clock.engine_s()
-        entry = self._entries[key] = _Entry(started_s, loop.create_future())
+        entry = self._entries[key] = _CachedReply(started_s, loop.create_future())
         reply = None
         try:
             reply = await compute()

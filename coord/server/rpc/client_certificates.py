@@ -41,7 +41,7 @@ class _Parsed(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Connection:
+class _TlsConnection:
     use: _Use
     streams: set[asyncio.Task[Any]] = field(default_factory=set)
 
@@ -49,7 +49,7 @@ class _Connection:
 class ClientCertificates:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._connections: dict[str, _Connection] = {}
+        self._connections: dict[str, _TlsConnection] = {}
         """Those with open streams, by the client's address and port."""
         self._connected: Counter[_Use] = Counter()
         self._seen_s: OrderedDict[_Use, float] = OrderedDict()
@@ -66,7 +66,7 @@ class ClientCertificates:
             if not is_stream:
                 self._remember(use)
                 return
-            connection = self._connections[peer] = _Connection(use)
+            connection = self._connections[peer] = _TlsConnection(use)
             self._connected[use] += 1
         if is_stream and (task := asyncio.current_task()):
             connection.streams.add(task)

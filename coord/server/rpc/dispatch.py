@@ -29,7 +29,7 @@ from coord.node.disk_warnings import describe_awaited
 from coord.node.freshness import disk_staleness, measure_freshness
 from coord.node.interface import Coordinator
 from coord.server.monitoring.timing import most_nodes_busy
-from coord.server.rpc.admission import Admission
+from coord.server.rpc.admission import CallAdmission
 from coord.server.rpc.auth import RPC_PERMISSIONS, Permission, audit_actor
 from coord.server.rpc.cache import ReplyCache
 from coord.server.rpc.context import ARRIVED_S, Context, handler_timeout_ms, without_reply_margin
@@ -102,7 +102,7 @@ class Dispatcher:
     """Dispatches every method of AdminService, and those of other services for the leader."""
 
     def __init__(
-        self, coordinator: Coordinator, services: Sequence[object], admission: Admission
+        self, coordinator: Coordinator, services: Sequence[object], admission: CallAdmission
     ) -> None:
         """`services`: objects that together have a handler, of the same name, for every rpc."""
         self._coordinator = coordinator

@@ -29,13 +29,13 @@ from coord.limits.scheduler import LoopShare
 from coord.node.apply_monitor import fallen_behind
 from coord.node.interface import Coordinator
 from coord.node.receipts import Shown
-from coord.server.rpc.admission import LARGE_BYTES, Admission
+from coord.server.rpc.admission import LARGE_BYTES, CallAdmission
 from coord.server.rpc.auth import (
     CALLER,
     ROLE_PERMISSIONS,
     RPC_PERMISSIONS,
+    ApiCaller,
     Authorizer,
-    Caller,
     Permission,
     max_request_bytes,
 )
@@ -83,7 +83,7 @@ class Interceptor:
         coordinator: Coordinator,
         rng: RandomSource,
         authorizer: Authorizer,
-        admission: Admission,
+        admission: CallAdmission,
         renewals: RenewalFilter,
         wrapper: Wrapper | None = None,
     ) -> None:
@@ -101,7 +101,7 @@ class Interceptor:
         """Those whose handler has not returned."""
         self._streams: set[asyncio.Task[Any]] = set()
         """Open Session, Watch, health and reflection streams."""
-        self._open_streams: dict[asyncio.Task[Any], tuple[_Method, Context, Caller | None]] = {}
+        self._open_streams: dict[asyncio.Task[Any], tuple[_Method, Context, ApiCaller | None]] = {}
         self._ended: dict[asyncio.Task[Any], Unavailable] = {}
         """Streams that `_end_stream` has cancelled, with the status to send."""
 

@@ -5,7 +5,7 @@ import pytest
 from coord.core.commands import Renew, Taken
 from coord.core.ids import SlotIndex, Term
 from coord.core.planning.explain import explain, explain_member
-from coord.core.planning.ranking import Probe
+from coord.core.planning.ranking import ProbeResult
 from coord.core.state import Failback, FailoverMode
 from coord.errors import InvalidArgument, NotFound
 
@@ -71,7 +71,7 @@ def test_an_unknown_zone_or_invalid_what_if_is_an_error(cluster):
 
 def test_a_probe_result_is_recorded_but_causes_no_failover(cluster):
     create_group(cluster)
-    cluster.probes[cluster.session("a").handle] = Probe(False, "tcp 10.0.0.5:9001 refused")
+    cluster.probes[cluster.session("a").handle] = ProbeResult(False, "tcp 10.0.0.5:9001 refused")
     cluster.advance_ms(900, alive="abc")
     assert cluster.primary() == "a", "a failed probe does not cause a failover"
     assert "tcp 10.0.0.5:9001 refused" in " ".join(explain(cluster.view, cluster.group).summary)
@@ -85,7 +85,7 @@ def test_a_probe_result_is_recorded_but_causes_no_failover(cluster):
 
 def test_a_member_is_explained_without_the_probes_of_a_similar_name(cluster):
     create_group(cluster)
-    cluster.probes[cluster.join("b:2").handle] = Probe(False, "refused")
+    cluster.probes[cluster.join("b:2").handle] = ProbeResult(False, "refused")
     assert "refused" in explain_member(cluster.view, cluster.group, "b:2").summary[-1]
     assert "refused" not in " ".join(explain_member(cluster.view, cluster.group, "b").summary)
 

@@ -8,7 +8,7 @@ from coord.core import commands as c
 from coord.core.levels import MIN_LEVEL
 from coord.core.planning import planner as module
 from coord.core.planning.planner import REPORT_DELAY_MS, RETRY_MS
-from coord.core.planning.ranking import Probe
+from coord.core.planning.ranking import ProbeResult
 from coord.core.state import Cause
 
 WALL_MS = 1_700_000_000_000
@@ -58,7 +58,7 @@ def last(cluster):
 
 
 def test_an_expiry_records_its_evidence_and_is_repeated_until_it_is_applied(pair):
-    pair.probes[pair.session("a").handle] = Probe(False, "tcp refused")
+    pair.probes[pair.session("a").handle] = ProbeResult(False, "tcp refused")
     plan(pair, 1000)
     pair.heartbeat("b")
     assert plan(pair, 1009) == []

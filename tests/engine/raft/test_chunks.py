@@ -8,9 +8,9 @@ from coord.engine.raft import progress as limits
 from coord.engine.raft import snapshot_transfer
 from coord.engine.raft.progress import FollowerProgress
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotReceiver, SnapshotSender
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 
-SNAPSHOT = Snapshot(9, 3, 8, 2, b"last", b"0123456789", b"nodes")
+SNAPSHOT = StoredSnapshot(9, 3, 8, 2, b"last", b"0123456789", b"nodes")
 
 
 @pytest.fixture(autouse=True)

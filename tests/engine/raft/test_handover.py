@@ -5,7 +5,7 @@ from itertools import pairwise, permutations
 import pytest
 
 from coord.engine.interface import DiskGrade, RaftRole
-from coord.engine.raft.handover import Handover
+from coord.engine.raft.handover import LeaderHandover
 from coord.engine.raft.stepper import Stepper
 from coord.engine.settings import EngineSettings
 from coord.store.v1 import peer_pb2
@@ -235,7 +235,7 @@ def test_a_handover_that_fails_is_repeated_with_backoff(monkeypatch):
 
 
 @pytest.mark.slow
-@fails_without(deferral=[(Handover, "has_better_candidate", nothing)])
+@fails_without(deferral=[(LeaderHandover, "has_better_candidate", nothing)])
 def test_a_healthy_node_wins_the_election():
     for seed in range(4):
         cluster = Disks(seed=seed)

@@ -7,7 +7,7 @@ import pytest
 from coord.engine.raft import validation
 from coord.engine.raft.validation import LogMismatch
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 from coord.errors import BrokenInvariant, StorageError
 from coord.store.v1.peer_pb2 import SnapshotChunk
 from tests.support.engine.entries import append, log
@@ -116,7 +116,7 @@ def journal_of(entries):
 )
 def test_a_journal_continues_its_snapshot(entries, previous, expected):
     journal = journal_of(entries)
-    validation.reconcile(journal, Snapshot(2, 2, previous, previous, b"last", b"state"))
+    validation.reconcile(journal, StoredSnapshot(2, 2, previous, previous, b"last", b"state"))
     assert journal[:] == expected
 
 
@@ -124,4 +124,4 @@ def test_a_gap_of_one_entry_before_the_log_is_refused():
     with pytest.raises(StorageError, match="begins at entry 2"):
         validation.reconcile(journal_of(log(1, first=2)), None)
     with pytest.raises(StorageError, match="snapshot ends at 2"):
-        validation.reconcile(journal_of(log(1, first=3)), Snapshot(2, 1, 1, 1, b"", b""))
+        validation.reconcile(journal_of(log(1, first=3)), StoredSnapshot(2, 1, 1, 1, b"", b""))

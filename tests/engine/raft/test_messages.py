@@ -7,10 +7,10 @@ import pytest
 
 from coord.core.commands import SetNodes
 from coord.core.nodes import Node, initial_roster
-from coord.engine.interface import Entry, LeaderStatus, PeerStatus, RaftRole, StateSnapshot
+from coord.engine.interface import LeaderStatus, PeerStatus, RaftEntry, RaftRole, StateSnapshot
 from coord.engine.raft import progress, sending, snapshot_transfer, stepper, syncobj
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotSender
-from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import SnapshotStore, StoredSnapshot
 from coord.errors import BrokenInvariant, Conflict, TooMuch
 from coord.store.v1.peer_pb2 import Append, AppendReply, Raft, VoteReply, VoteRequest
 from coord.wire.commands import encode_command
@@ -87,9 +87,13 @@ def test_proposals_are_placed_sent_and_committed_with_the_first_ack(leader):
     ready = leader.step()
     assert (ready.placed, ready.appended) == ([(1, 4, 2), (2, 5, 2)], [(4, 2), (5, 2)])
     assert (ready.dropped, leader.engine.has_input) == ([], False)
-    assert leader.engine.log_tail(3).entries == [Entry(4, 2, b"a"), Entry(5, 2, b"b")]
+    assert leader.engine.log_tail(3).entries == [RaftEntry(4, 2, b"a"), RaftEntry(5, 2, b"b")]
     ready = leader.ack(4)
-    assert ready.committed == [Entry(2, 1, b"entry"), Entry(3, 2, b""), Entry(4, 2, b"a")]
+    assert ready.committed == [
+        RaftEntry(2, 1, b"entry"),
+        RaftEntry(3, 2, b""),
+        RaftEntry(4, 2, b"a"),
+    ]
     assert sent(ready, "append") == [
         Append(previous_index=5, previous_term=2, commit_index=4, acked_index=4, sequence=3)
     ]
@@ -182,7 +186,7 @@ def test_a_snapshot_is_sent_chunk_by_chunk_and_then_the_log(monkeypatch):
     leader.engine.disconnected("n3")
     leader.commit(b"a", b"b")
     leader.compact()
-    assert SnapshotStore(leader.disk).load() == Snapshot(5, 2, 4, 2, b"\0b", b"state")
+    assert SnapshotStore(leader.disk).load() == StoredSnapshot(5, 2, 4, 2, b"\0b", b"state")
     assert leader.engine.status().first_index == 4
     leader.commit(b"c")
     leader.engine.connected("n3")
@@ -330,14 +334,14 @@ def test_an_append_ends_before_the_entry_that_exceeds_its_size_limit(monkeypatch
 )
 def test_a_snapshot_has_those_of_its_last_two_entries_that_are_in_the_log(leader, index, rest):
     leader.engine.save(StateSnapshot(index, 2, b"state"))
-    assert SnapshotStore(leader.disk).load() == Snapshot(index, 2, *rest, b"state")
+    assert SnapshotStore(leader.disk).load() == StoredSnapshot(index, 2, *rest, b"state")
 
 
 def test_a_snapshot_reads_its_entries_again_if_a_compaction_moves_them(leader, monkeypatch):
     readings = [IndexError, (b"later", 3, 2), (b"", 2, 1), (b"last", 3, 2)]
     monkeypatch.setattr(stepper, "entry_at", Mock(side_effect=readings))
     leader.engine.save(StateSnapshot(3, 2, b"state"))
-    assert SnapshotStore(leader.disk).load() == Snapshot(3, 2, 2, 1, b"last", b"state")
+    assert SnapshotStore(leader.disk).load() == StoredSnapshot(3, 2, 2, 1, b"last", b"state")
 
 
 def test_a_leader_with_a_full_disk_hands_over_to_a_peer():
@@ -409,7 +413,7 @@ def test_a_follower_loses_contact_after_the_longest_timeout(follower):
 
 def test_an_installed_snapshot_is_durable_with_its_configuration(follower, monkeypatch):
     monkeypatch.setattr(snapshot_transfer, "CHUNK_BYTES", 3)
-    snapshot = Snapshot(9, 3, 8, 2, b"\0last", b"state", set_nodes(REPLACED))
+    snapshot = StoredSnapshot(9, 3, 8, 2, b"\0last", b"state", set_nodes(REPLACED))
     sender = SnapshotSender(OutgoingSnapshot.of(snapshot))
     first, last = sender.chunk(3), sender.chunk(3)
     first.sequence, last.sequence = 5, 6

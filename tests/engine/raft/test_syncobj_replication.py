@@ -15,20 +15,20 @@ from coord.engine.raft.replication import Replicator
 from coord.engine.raft.snapshot_transfer import OutgoingSnapshot, SnapshotSender
 from coord.engine.raft.stepper import Stepper
 from coord.engine.raft.syncobj import SyncObj
-from coord.engine.raft.validation import Log, LogMatch
+from coord.engine.raft.validation import EntryList, LogMatch
 from coord.engine.settings import EngineSettings
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 from coord.errors import StorageError
 from coord.store.v1 import peer_pb2
 from tests.support.engine.cluster import Cluster
 from tests.support.engine.safeguards import fails_without, nothing
 from tests.support.engine.single_engine import SingleEngine
 
-SNAPSHOT = Snapshot(10, 3, 9, 3, b"\0ten", b"state after ten")
+SNAPSHOT = StoredSnapshot(10, 3, 9, 3, b"\0ten", b"state after ten")
 
 
-def chunk(snapshot: Snapshot = SNAPSHOT, **changes: Any) -> peer_pb2.SnapshotChunk:
+def chunk(snapshot: StoredSnapshot = SNAPSHOT, **changes: Any) -> peer_pb2.SnapshotChunk:
     """The whole snapshot in one chunk."""
     message = SnapshotSender(OutgoingSnapshot.of(snapshot)).chunk(100)
     message.sequence = 1
@@ -55,7 +55,7 @@ def test_d3_a_damaged_snapshot_is_neither_installed_nor_acknowledged() -> None:
     assert not ready.outbox[-1][1].append_reply.success
 
 
-def reset_if_different(journal: Journal, snapshot: Snapshot | None) -> None:
+def reset_if_different(journal: Journal, snapshot: StoredSnapshot | None) -> None:
     """As the library does it."""
     if snapshot and journal[1][1] != snapshot.index:
         validation.reset_to_snapshot(journal, snapshot)
@@ -73,7 +73,7 @@ def test_d4_entries_after_the_snapshot_survive_a_crash_before_compaction() -> No
     cluster.until(lambda: member.commands == [b"b"])
 
 
-def match_unchecked(log: Log, commit_index: int, append: peer_pb2.Append) -> LogMatch:
+def match_unchecked(log: EntryList, commit_index: int, append: peer_pb2.Append) -> LogMatch:
     """Passes the append to the library unchanged."""
     previous = validation.entry_at(log, append.previous_index)
     assert previous
@@ -241,7 +241,7 @@ def test_d18_after_a_restart_a_node_commits_nothing_alone() -> None:
     assert [entry.index for entry in node.step().committed] == [1]
 
 
-def one_back(log: Log, index: int, raft_term: int) -> validation.LogEntry:
+def one_back(log: EntryList, index: int, raft_term: int) -> validation.LogEntry:
     """As the library does it."""
     return log[min(max(index - 1 - log[0][1], 0), len(log) - 1)]
 

@@ -13,7 +13,7 @@ from coord.engine.raft.validation import (
     reconcile,
 )
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot
+from coord.engine.storage.snapshot import StoredSnapshot
 from coord.errors import BrokenInvariant, StorageError
 from tests.support.engine.entries import append, log
 from tools.sim.env.disk import MemoryDisk
@@ -97,7 +97,7 @@ def journal(*entries: LogEntry) -> Journal:
     return found
 
 
-SNAPSHOT = Snapshot(4, 2, 3, 1, b"2", b"")
+SNAPSHOT = StoredSnapshot(4, 2, 3, 1, b"2", b"")
 
 
 def test_entries_after_the_snapshot_are_kept() -> None:
@@ -114,6 +114,6 @@ def test_a_log_without_the_snapshots_entry_is_reset(terms: tuple[int, ...]) -> N
 
 
 @pytest.mark.parametrize("snapshot", [None, SNAPSHOT])
-def test_a_log_that_begins_after_the_snapshot_is_refused(snapshot: Snapshot | None) -> None:
+def test_a_log_that_begins_after_the_snapshot_is_refused(snapshot: StoredSnapshot | None) -> None:
     with pytest.raises(StorageError, match="begins at entry 5"):
         reconcile(journal(*log(2, 2, first=5)), snapshot)

@@ -10,17 +10,17 @@ import pytest
 
 from coord.core.state import State
 from coord.engine import bootstrap
-from coord.engine.interface import Entry, LogTail
+from coord.engine.interface import LogTail, RaftEntry
 from coord.engine.storage import identity, snapshot
 from coord.engine.storage.journal import Journal
-from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import SnapshotStore, StoredSnapshot
 from coord.engine.stored_log import read_log, tail_of
 from coord.errors import StorageError
 from coord.wire.states import encode_state
 from tools.sim.env.disk import MemoryDisk
 from tools.sim.env.rng import SimRandomSource
 
-SNAPSHOT = Snapshot(9, 3, 8, 2, b"last", b"state")
+SNAPSHOT = StoredSnapshot(9, 3, 8, 2, b"last", b"state")
 LEVELLED = encode_state(State(feature_level=3))
 
 
@@ -125,7 +125,7 @@ def test_a_directory_from_a_backup_is_complete_and_durable(disk):
     disk.crash(SimRandomSource("power"))
     assert bootstrap.read_origin(disk) == sha256(b"state").digest()
     assert len(open_identity(disk, create=False).incarnation) == 16
-    assert SnapshotStore(disk).load() == Snapshot(9, 1, 0, 0, bootstrap.NO_COMMAND, b"state")
+    assert SnapshotStore(disk).load() == StoredSnapshot(9, 1, 0, 0, bootstrap.NO_COMMAND, b"state")
     journal = Journal(disk)
     journal.open()
     assert (journal[:], journal.getCurrentTerm()) == ([(bootstrap.NO_COMMAND, 9, 1)], 1)
@@ -141,9 +141,9 @@ def test_a_stopped_nodes_log_is_read_from_the_end_of_its_snapshot(disk):
     for index, stored in enumerate((b"\x01no-op", b"\0a", b"\0b"), 1):
         journal.add(stored, index, index + 4)
     journal.sync()
-    entries = [Entry(1, 5, b""), Entry(2, 6, b"a"), Entry(3, 7, b"b")]
+    entries = [RaftEntry(1, 5, b""), RaftEntry(2, 6, b"a"), RaftEntry(3, 7, b"b")]
     assert read_log(disk) == (None, LogTail(entries, 7))
-    SnapshotStore(disk).save(Snapshot(2, 6, 1, 5, b"\0a", b"state"))
+    SnapshotStore(disk).save(StoredSnapshot(2, 6, 1, 5, b"\0a", b"state"))
     assert read_log(disk) == (b"state", LogTail(entries[2:], 7))
     SnapshotStore(disk).save(SNAPSHOT)
     assert read_log(disk) == (b"state", LogTail([], 3))

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import SnapshotStore, StoredSnapshot
 from coord.errors import StorageError
 from tests.support.randomness import SeededRandom
 from tools.sim.env.disk import MemoryDisk, PowerLoss
 
-FIRST = Snapshot(7, 2, 6, 1, b"the seventh command", b"state " * 300)
+FIRST = StoredSnapshot(7, 2, 6, 1, b"the seventh command", b"state " * 300)
 SECOND = replace(FIRST, index=9, previous_index=8, payload=b"newer " * 400)
 
 
@@ -27,7 +27,7 @@ def test_a_saved_snapshot_comes_back_as_it_was_even_after_power_loss() -> None:
 
 def test_empty_command_and_payload_are_kept() -> None:
     disk = MemoryDisk()
-    bare = Snapshot(1, 0, 0, 0, b"", b"")
+    bare = StoredSnapshot(1, 0, 0, 0, b"", b"")
     SnapshotStore(disk).save(bare)
     assert SnapshotStore(disk).load() == bare
 

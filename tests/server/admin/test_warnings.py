@@ -12,7 +12,7 @@ from coord.core.planning.ranking import Report
 from coord.core.replication import Replication, ReplicationState
 from coord.core.restarts import Restart, RestartPhase, RestartStep
 from coord.core.state import Cause, FailoverMode, Router, Slot
-from coord.node.interface import MemberFacts
+from coord.node.interface import SessionFacts
 from coord.server.admin.queries import members_to_proto
 from coord.server.admin.warnings import cluster_warnings, group_warnings
 from coord.store.v1 import peer_pb2
@@ -231,7 +231,7 @@ def test_a_restart_is_no_fault_and_hides_none(node, phase, health, code, summary
     for name in "abc":
         join(node, name)
     report = Report(health=health, replication=Replication(state=ReplicationState.STARTING))
-    facts = {node.state.session_of("g", "b").handle: MemberFacts(report=report)}
+    facts = {node.state.session_of("g", "b").handle: SessionFacts(report=report)}
     restart = Restart(id="r", steps=(RestartStep(member="b"),), phase=phase)
     group = node.state.groups["g"] = replace(node.state.groups["g"], restarts=(restart,))
     message = types_pb2.Group(members=members_to_proto(node.state, group, facts.get))

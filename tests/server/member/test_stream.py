@@ -12,9 +12,9 @@ from coord.errors import InvalidArgument, TooMuch
 from coord.limits.logs import RateLimitedLog
 from coord.limits.quota import Quota
 from coord.server.member import service as module
-from coord.server.member.service import COMMAND_BYTES, OPEN_TIMEOUT_MS, MemberService
+from coord.server.member.service import COMMAND_BYTES, OPEN_TIMEOUT_MS, MemberServicer
 from coord.server.monitoring.overload import LoadMeter
-from coord.server.rpc.admission import Admission
+from coord.server.rpc.admission import CallAdmission
 from coord.server.rpc.headers import Headers
 from coord.server.rpc.renewals import RenewalFilter
 from tests.support.server.sessions import REGISTRATION, UNKNOWN, Node
@@ -41,12 +41,12 @@ class Share:
 class Server(Node):
     def __init__(self):
         super().__init__()
-        self.admission, self.acks, self.committing = Admission(), Mock(), asyncio.Event()
+        self.admission, self.acks, self.committing = CallAdmission(), Mock(), asyncio.Event()
         self.acks.load = LoadMeter()
         self.admission.clock = self.clock
         self.admission.commands, self.admission.excess = Share(), Share()
         self.committing.set()
-        self.service = MemberService(
+        self.service = MemberServicer(
             self,
             Headers(self),
             clock=self.clock,

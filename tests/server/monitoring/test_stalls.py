@@ -4,7 +4,7 @@ import grpc
 import pytest
 
 from coord.server import serve
-from coord.server.rpc.admission import Admission
+from coord.server.rpc.admission import CallAdmission
 from tests.support.server.one_node import OneNode
 
 UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
@@ -13,9 +13,9 @@ UNAVAILABLE = grpc.StatusCode.UNAVAILABLE
 @pytest.fixture
 def node(monkeypatch):
     """Its clock also measures how long a stream has been idle."""
-    node, admission = OneNode(), Admission()
+    node, admission = OneNode(), CallAdmission()
     admission.clock = node.clock
-    monkeypatch.setattr(serve, "Admission", lambda: admission)
+    monkeypatch.setattr(serve, "CallAdmission", lambda: admission)
     return node
 
 

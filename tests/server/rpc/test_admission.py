@@ -15,7 +15,7 @@ from coord.limits.quota import Quota
 from coord.server import serve
 from coord.server.member.service import BACKLOG_MAX
 from coord.server.rpc import context, interceptor
-from coord.server.rpc.admission import Admission
+from coord.server.rpc.admission import CallAdmission
 from coord.server.rpc.auth import REQUEST_BYTES_MAX
 from tests.support.server.calls import code, rpc_error
 from tests.support.server.one_node import Clock
@@ -35,8 +35,8 @@ def clock(monkeypatch):
 @pytest.fixture
 def admission(monkeypatch):
     """The budgets of the next server, for a test to change before it starts."""
-    admission = Admission()
-    monkeypatch.setattr(serve, "Admission", lambda: admission)
+    admission = CallAdmission()
+    monkeypatch.setattr(serve, "CallAdmission", lambda: admission)
     return admission
 
 

@@ -10,7 +10,7 @@ import pytest
 from coord.api.v1 import discovery_pb2
 from coord.config.access import Access, Role, token_digest
 from coord.errors import PermissionDenied, Unavailable
-from coord.server.rpc.auth import Authorizer, Caller
+from coord.server.rpc.auth import ApiCaller, Authorizer
 from coord.system import SystemClock
 from coord.wire.identity import CLUSTER_UID_KEY, RECEIPT_KEY
 
@@ -32,7 +32,7 @@ def call_with(metadata=(), **properties):
     ],
 )
 def test_a_rule_covers_its_names_and_prefixes(groups, covered, others):
-    caller = Caller("ann", Role.MEMBER, frozenset(groups))
+    caller = ApiCaller("ann", Role.MEMBER, frozenset(groups))
     for name in covered:
         caller.check_group(name)
     for name in others:

@@ -31,8 +31,8 @@ from coord.core.ids import (
 from coord.core.leases import LeaseClock
 from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Planner
-from coord.core.planning.ranking import Probe, Report
-from coord.core.planning.view import View
+from coord.core.planning.ranking import ProbeResult, Report
+from coord.core.planning.view import LeaderView
 from coord.core.state import GroupSpec, Opening, Outcome, Session, Settings, State
 
 
@@ -48,7 +48,7 @@ class Harness:
         self.leases = LeaseClock(0)
         self.planner = Planner(self.state, self.leases.now_ms, FormerWaits())
         self.reports: dict[Handle, Report] = {}
-        self.probes: dict[Handle, Probe] = {}
+        self.probes: dict[Handle, ProbeResult] = {}
         self.opened_ms: dict[Handle, MonoMs] = {}
         self.log: list[Command] = []
         self.messages: list[str] = []
@@ -155,8 +155,8 @@ class Harness:
     # ---- queries ----
 
     @property
-    def view(self) -> View:
-        return View(
+    def view(self) -> LeaderView:
+        return LeaderView(
             state=self.state,
             leases=self.leases,
             reports=self.reports,

@@ -14,7 +14,7 @@ from coord.core.state import Group, Settings, Slot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
 from coord.errors import Unavailable
-from coord.node.coordinator import Coordinator
+from coord.node.coordinator import RaftCoordinator
 from coord.node.replica import Replica
 from coord.node.request_series import RequestSeries
 from coord.node.waiters import Waiters
@@ -69,7 +69,7 @@ class Node:
         # On a paused clock, any requests would form a series, and the wait for the next never end.
         replica._series = RequestSeries(gap_ms=-1)
         replica.start()
-        self.coordinator = Coordinator(
+        self.coordinator = RaftCoordinator(
             replica=replica,
             waiters=waiters,
             engine=self.engine,

@@ -1,7 +1,7 @@
 """One replica on a scripted engine, which a test advances step by step."""
 
 from coord.core import commands as c
-from coord.engine.interface import Entry, Ready, StateSnapshot
+from coord.engine.interface import RaftEntry, Ready, StateSnapshot
 from coord.node.leader.leadership import LeaderPhase
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
@@ -50,7 +50,9 @@ class Node:
 
     def entries(self, *commands):
         first = self.replica.state.applied + 1
-        return [Entry(i, RAFT_TERM, encode_command(one)) for i, one in enumerate(commands, first)]
+        return [
+            RaftEntry(i, RAFT_TERM, encode_command(one)) for i, one in enumerate(commands, first)
+        ]
 
     def commit(self, *commands, after_ms=0):
         return self.step(after_ms, committed=self.entries(*commands))

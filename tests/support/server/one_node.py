@@ -34,17 +34,17 @@ from coord.core.leases import LeaseClock
 from coord.core.nodes import Roster, initial_roster
 from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Planner
-from coord.core.planning.ranking import Probe
+from coord.core.planning.ranking import ProbeResult
 from coord.core.planning.ranking import Report as MemberReport
 from coord.core.planning.router_reports import RouterReports
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import GroupSpec, Opening, Outcome, Session, Settings, State
 from coord.engine.interface import EngineStatus, LogTail, PeerStatus, RaftRole
 from coord.errors import NotLeader, TooMuch, Unavailable, error_from_name
 from coord.node.apply_monitor import ApplyMonitor
 from coord.node.cluster_clock import ClusterClock
 from coord.node.heartbeats import TAKEN_MAX
-from coord.node.interface import Header, MemberFacts, MemberStream, Report
+from coord.node.interface import Header, MemberStream, Report, SessionFacts
 from coord.node.taken import check_taken
 from coord.store.v1 import peer_pb2
 
@@ -110,7 +110,7 @@ class OneNode:
         """Nodes to which this one has no connection."""
         self.streams: dict[SessionId, MemberStream] = {}
         self.member_reports: dict[Handle, MemberReport] = {}
-        self.probes: dict[Handle, Probe] = {}
+        self.probes: dict[Handle, ProbeResult] = {}
         self.switchover_targets: set[Handle] = set()
         self.leases = LeaseClock(self.clock.ms)
         self.planner = Planner(self.state, self.leases.now_ms, FormerWaits())
@@ -143,8 +143,8 @@ class OneNode:
     def log_tail(self) -> LogTail:
         return LogTail((), 1)
 
-    def view(self) -> View:
-        return View(
+    def view(self) -> LeaderView:
+        return LeaderView(
             state=self.state,
             leases=self.leases,
             reports=self.member_reports,
@@ -272,11 +272,11 @@ class OneNode:
     def is_unheard(self, session: Session) -> bool:
         return False
 
-    def facts(self, session: Handle) -> MemberFacts | None:
+    def facts(self, session: Handle) -> SessionFacts | None:
         if not self.leading:
             return None
         report = self.member_reports.get(session, MemberReport())
-        return MemberFacts(
+        return SessionFacts(
             report=Report(health=report.health, detail=report.detail, progress=report.progress),
             silent_ms=self.leases.silent_ms(session),
             lease_left_ms=self.leases.left_ms(session),
@@ -286,7 +286,7 @@ class OneNode:
     def await_promotable(self, session: Handle) -> None:
         self.switchover_targets.add(session)
 
-    def record_probe(self, session: Handle, probe: Probe) -> None:
+    def record_probe(self, session: Handle, probe: ProbeResult) -> None:
         self.probes[session] = probe
 
     async def submit(self, command: Command, *, timeout_ms: int = 10_000) -> Outcome:
@@ -373,7 +373,7 @@ class OneNode:
         self.listeners.append(listener)
         return lambda: self.listeners.remove(listener)
 
-    def leader_view(self) -> View:
+    def leader_view(self) -> LeaderView:
         if not self.leading:
             raise NotLeader(f"node {self.name} is not the leader")
         return self.view()

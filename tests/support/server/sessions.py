@@ -7,7 +7,7 @@ from coord.config.access import Role
 from coord.core.commands import Ending, Transfer
 from coord.core.state import Cause
 from coord.server.member import sessions
-from coord.server.rpc.auth import CALLER, Caller
+from coord.server.rpc.auth import CALLER, ApiCaller
 from tests.support.server.one_node import OneNode, RandomSource
 
 UNKNOWN = b"?" * 16
@@ -15,7 +15,7 @@ UNKNOWN = b"?" * 16
 
 @contextmanager
 def called_by(identity, *groups, role=Role.MEMBER):
-    token = CALLER.set(Caller(identity, role, frozenset(groups)))
+    token = CALLER.set(ApiCaller(identity, role, frozenset(groups)))
     try:
         yield
     finally:

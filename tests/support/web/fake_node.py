@@ -16,7 +16,7 @@ from coord.core.state import Group, GroupSpec, Member, Session, Slot, State
 from coord.engine.interface import EngineStatus, RaftRole
 from coord.errors import NotFound, Unavailable
 from coord.node.cluster_clock import ClusterClock
-from coord.node.interface import Header, MemberFacts
+from coord.node.interface import Header, SessionFacts
 from coord.store.v1 import peer_pb2
 from coord.system import SystemClock
 from tests.support.statuses import complete
@@ -88,9 +88,9 @@ class FakeNode:
     def is_unheard(self, session: Session) -> bool:
         return session.member in self.unheard
 
-    def facts(self, session: Handle) -> MemberFacts | None:
+    def facts(self, session: Handle) -> SessionFacts | None:
         left_ms = self.leases_ms.get(session)
-        return None if left_ms is None else MemberFacts(lease_left_ms=left_ms)
+        return None if left_ms is None else SessionFacts(lease_left_ms=left_ms)
 
     async def read_barrier(self, *, timeout_ms: int = 5000, commits: bool = False) -> None:
         if not self.engine.quorum:

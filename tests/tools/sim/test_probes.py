@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.planning.ranking import Probe
-from coord.core.planning.view import View
+from coord.core.planning.ranking import ProbeResult
+from coord.core.planning.view import LeaderView
 from coord.core.state import State
 from coord.node.leader.leadership import Leadership
 from tools.sim.env.rng import SimRandomSource
@@ -25,9 +25,9 @@ def test_probe_results_do_not_change_slot_assignment(
 ) -> None:
     expected, rng, view = owners("105"), SimRandomSource("probes"), Leadership.view
 
-    def probed(leader: Leadership, state: State) -> View:
+    def probed(leader: Leadership, state: State) -> LeaderView:
         seen = {
-            handle: Probe(ok=rng.happens(0.5), detail=f"tcp took {rng.integer(1, 999)} ms")
+            handle: ProbeResult(ok=rng.happens(0.5), detail=f"tcp took {rng.integer(1, 999)} ms")
             for handle in state.sessions
         }
         return replace(view(leader, state), probes=seen)

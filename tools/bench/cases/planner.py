@@ -13,7 +13,7 @@ from coord.core.ids import GroupName, Handle, LogIndex, MemberId, SessionId
 from coord.core.leases import LeaseClock
 from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Decision, Planner
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import GroupSpec, Opening, Settings, State
 from coord.daemon.gc_tuning import tune_gc
 from coord.interfaces import NodeMs
@@ -33,8 +33,8 @@ class Leader:
         self.commit(InitCluster(settings=Settings(cluster_id="bench", lease_default_ms=LEASE_MS)))
 
     @property
-    def view(self) -> View:
-        return View(state=self.state, leases=self.leases)
+    def view(self) -> LeaderView:
+        return LeaderView(state=self.state, leases=self.leases)
 
     def commit(self, command: Command) -> None:
         events = apply(self.state, LogIndex(self.state.applied + 1), command)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from coord.core.commands import AskRelease, Command, Grant, Transfer
 from coord.core.planning.ranking import FAILED, HEALTHY, NO_REPORT
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Cause, Failback, FailoverMode, Group, Session, Slot
 
 AUTOMATIC = (Cause.UNHEALTHY, Cause.FAILBACK, Cause.REBALANCED)
@@ -16,7 +16,7 @@ PLANNED = (Cause.DRAINED, Cause.FAILBACK)
 FAILURES = (Cause.EXPIRED, Cause.WITNESSED, Cause.UNHEALTHY)
 
 
-def check_decision(view: View, command: Command) -> Iterator[str]:
+def check_decision(view: LeaderView, command: Command) -> Iterator[str]:
     if isinstance(command, AskRelease) and command.cause in PLANNED and not command.cancel:
         yield from _check_obstacles(view, command)
     if isinstance(command, Transfer):
@@ -38,7 +38,7 @@ def check_decision(view: View, command: Command) -> Iterator[str]:
                 yield f"the owner of {group.name}/{release.slot} was demoted despite {problem}"
 
 
-def _check_obstacles(view: View, command: AskRelease) -> Iterator[str]:
+def _check_obstacles(view: LeaderView, command: AskRelease) -> Iterator[str]:
     for release in command.asked:
         group = view.state.groups[release.group]
         for one in _sessions(view, group):
@@ -48,7 +48,7 @@ def _check_obstacles(view: View, command: AskRelease) -> Iterator[str]:
                 yield f"{group.name}/{release.slot} may move to {one.member} despite its obstacle"
 
 
-def _check_grant(view: View, command: Transfer, grant: Grant) -> Iterator[str]:
+def _check_grant(view: LeaderView, command: Transfer, grant: Grant) -> Iterator[str]:
     group, to = view.state.groups[grant.group], view.state.sessions[grant.to]
     slot = group.slots[grant.slot]
     ending = {item.handle for item in command.endings}
@@ -81,7 +81,9 @@ def _was_declared_dead(slot: Slot, command: Transfer) -> bool:
     return (causes.get(slot.owner) if slot.owner else slot.vacant_cause) == Cause.ASSERTED
 
 
-def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -> Iterator[str]:
+def _automation_limits(
+    view: LeaderView, group: Group, *, first_owner: bool = False
+) -> Iterator[str]:
     spec = group.spec
     if group.pause:
         yield "the pause"
@@ -102,7 +104,7 @@ def _automation_limits(view: View, group: Group, *, first_owner: bool = False) -
         yield f"max_failovers = {spec.max_failovers}"
 
 
-def _check_report(view: View, group: Group, to: Session) -> Iterator[str]:
+def _check_report(view: LeaderView, group: Group, to: Session) -> Iterator[str]:
     report = view.reports.get(to.handle, NO_REPORT)
     if report.health == FAILED:
         yield f"{to.member} reporting itself failed"
@@ -111,14 +113,14 @@ def _check_report(view: View, group: Group, to: Session) -> Iterator[str]:
         yield f"max_lag = {group.spec.max_lag}: {to.member} is {lag} behind a live member"
 
 
-def _check_failback(view: View, group: Group, to: Session) -> Iterator[str]:
+def _check_failback(view: LeaderView, group: Group, to: Session) -> Iterator[str]:
     if group.spec.failback == Failback.NEVER:
         yield "failback = never"
     if to.priority <= view.state.sessions[group.slots[0].owner].priority:
         yield "its priority"
 
 
-def _check_order(view: View, group: Group, to: Session, other: Session) -> Iterator[str]:
+def _check_order(view: LeaderView, group: Group, to: Session, other: Session) -> Iterator[str]:
     spec, ahead = group.spec, _progress(view, other) - _progress(view, to)
     if ahead < 0 and (spec.by_progress or spec.max_lag):
         return
@@ -130,7 +132,7 @@ def _check_order(view: View, group: Group, to: Session, other: Session) -> Itera
         yield f"the higher priority of {other.member}"
 
 
-def _certainly_eligible(view: View, group: Group, session: Session) -> bool:
+def _certainly_eligible(view: LeaderView, group: Group, session: Session) -> bool:
     """Errs towards False; lag is left to the caller."""
     member, report = (
         view.state.members[group.name][session.member],
@@ -157,9 +159,9 @@ def _is_confirmed_successor(group: Group, session: Session) -> bool:
     )
 
 
-def _sessions(view: View, group: Group) -> list[Session]:
+def _sessions(view: LeaderView, group: Group) -> list[Session]:
     return [session for session in view.state.sessions.values() if session.group == group.name]
 
 
-def _progress(view: View, session: Session) -> int:
+def _progress(view: LeaderView, session: Session) -> int:
     return view.reports.get(session.handle, NO_REPORT).progress

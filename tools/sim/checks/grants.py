@@ -11,7 +11,7 @@ from coord.core.commands import DeleteGroup, Open, SetPromotable, Transfer
 from coord.core.events import Ended, Event, GroupChanged, SlotsChanged
 from coord.core.ids import NO_SESSION
 from coord.core.state import Cause, FailoverMode, Group, LockMode, Session, Slot, State
-from coord.engine.interface import Entry
+from coord.engine.interface import RaftEntry
 from coord.wire.commands import decode_command
 from tools.sim.env.clock import MS, World
 
@@ -38,7 +38,7 @@ class GrantChecker:
         self._slots, self.acknowledged = {}, {}
         self._reserved_us = {}
 
-    def applied(self, entry: Entry, events: Sequence[Event], state: State) -> None:
+    def applied(self, entry: RaftEntry, events: Sequence[Event], state: State) -> None:
         """Called once for each committed entry, with the state after it."""
         if entry.raft_term != self._raft_term:  # A new leader relies on wall clocks for these.
             self._raft_term, self._reserved_us = entry.raft_term, {}
@@ -64,7 +64,7 @@ class GrantChecker:
         """An operator has overridden them."""
         self._reserved_us = {key: us for key, us in self._reserved_us.items() if key[0] != name}
 
-    def _check_group(self, entry: Entry, state: State, group: Group) -> None:
+    def _check_group(self, entry: RaftEntry, state: State, group: Group) -> None:
         command = decode_command(entry.command)
         if isinstance(command, SetPromotable) and command.heirs == group.heirs:
             self._promotable[group.name] = command.heirs

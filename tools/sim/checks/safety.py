@@ -21,7 +21,7 @@ from coord.core.events import Answered, Ended, Event, Moved, Opened, Passed, Ren
 from coord.core.ids import GroupName, SessionId, SlotIndex
 from coord.core.schedule import Appointment
 from coord.core.state import Cause, Outcome, State
-from coord.engine.interface import Entry, RolledBack
+from coord.engine.interface import RaftEntry, RolledBack
 from coord.engine.raft.validation import entry_at
 from coord.errors import StorageError
 from coord.wire.states import decode_state, encode_state
@@ -167,7 +167,7 @@ class SafetyChecker:
         if not self.excess_drift:
             self._elections.deposed(node, raft_term, self.world.now_us)
 
-    def applied(self, node: SimNode, entry: Entry, events: Sequence[Event]) -> None:
+    def applied(self, node: SimNode, entry: RaftEntry, events: Sequence[Event]) -> None:
         """An index has the same entry and state on all nodes, across crashes and leader changes
         (I4, I5)."""
         content = (entry.raft_term, entry.command)

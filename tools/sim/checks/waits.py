@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from coord.core.commands import AskRelease, Command
 from coord.core.events import Event, Moved, Opened
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Cause
 
 COOLDOWN_MS = 2_000
@@ -17,14 +17,14 @@ class WaitChecker:
         self._requests: dict[str, tuple[int, int]] = {}
         """By group: term and time of the last request to its present owner."""
 
-    def observe(self, view: View, events: Iterable[Event]) -> None:
+    def observe(self, view: LeaderView, events: Iterable[Event]) -> None:
         for event in events:
             if isinstance(event, Opened):
                 self._opened_ms[event.session.handle] = view.leases.now_ms
             elif isinstance(event, Moved):
                 self._requests.pop(event.transition.group, None)
 
-    def check(self, view: View, command: Command) -> Iterator[str]:
+    def check(self, view: LeaderView, command: Command) -> Iterator[str]:
         if not isinstance(command, AskRelease) or command.cancel:
             return
         if command.cause not in (Cause.UNHEALTHY, Cause.FAILBACK):

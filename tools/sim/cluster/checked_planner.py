@@ -12,7 +12,7 @@ from coord.core.ids import MonoMs
 from coord.core.planning.former_waits import FormerWaits
 from coord.core.planning.planner import Decision, Planner
 from coord.core.planning.ranking import FAILED, NO_REPORT
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.state import Cause, FailoverMode, Group, State
 from tools.sim.checks.decisions import check_decision
 from tools.sim.checks.waits import WaitChecker
@@ -33,12 +33,12 @@ class CheckedPlanner(Planner):
         self.fail = fail
         self._waits = WaitChecker()
 
-    def observe(self, view: View, events: Iterable[Event]) -> None:
+    def observe(self, view: LeaderView, events: Iterable[Event]) -> None:
         events = list(events)
         self._waits.observe(view, events)
         super().observe(view, events)
 
-    def plan(self, view: View) -> list[Decision]:
+    def plan(self, view: LeaderView) -> list[Decision]:
         decisions = super().plan(view)
         for decision in decisions:
             for violation in _check_max_moves(view, decision.command):
@@ -49,7 +49,7 @@ class CheckedPlanner(Planner):
                 self.fail(violation)
         return decisions
 
-    def complete(self, view: View, command: Transfer, *, detect_ms: int = 0) -> Transfer:
+    def complete(self, view: LeaderView, command: Transfer, *, detect_ms: int = 0) -> Transfer:
         completed = super().complete(view, command, detect_ms=detect_ms)
         for violation in (
             *_check_slots_reassigned(view, completed),
@@ -59,7 +59,7 @@ class CheckedPlanner(Planner):
         return completed
 
 
-def _check_slots_reassigned(view: View, command: Transfer) -> Iterator[str]:
+def _check_slots_reassigned(view: LeaderView, command: Transfer) -> Iterator[str]:
     """The entry that ends a session reassigns all its slots if any live member is eligible."""
     state = view.state
     ended = {ending.handle for ending in command.endings if ending.handle in state.sessions}
@@ -85,7 +85,7 @@ def _check_slots_reassigned(view: View, command: Transfer) -> Iterator[str]:
                 break
 
 
-def _may_wait(view: View, group: Group) -> bool:
+def _may_wait(view: LeaderView, group: Group) -> bool:
     """Whether the settings allow slots to stay vacant, or limit which members may take them."""
     spec = group.spec
     return bool(
@@ -102,7 +102,7 @@ def _may_wait(view: View, group: Group) -> bool:
     )
 
 
-def _check_max_moves(view: View, command: Command) -> Iterator[str]:
+def _check_max_moves(view: LeaderView, command: Command) -> Iterator[str]:
     """Rebalancing never moves more slots at a time than `max_moves` allows."""
     if not isinstance(command, AskRelease) or command.cause is not Cause.REBALANCED:
         return

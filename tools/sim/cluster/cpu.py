@@ -70,7 +70,7 @@ class LimitedNode(SimNode):
         self.loop.call_later(self._rng.between(0, REPORT_S), self._report)
 
     def _report(self) -> None:
-        """Models `Coordinator.report`."""
+        """Models `NodeReporter.build`."""
         report = self.reports[self.name] = peer_pb2.NodeReport(
             node=self.name,
             feature_level=self.min_level,

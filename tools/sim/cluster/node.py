@@ -15,7 +15,7 @@ from coord.core.receipts import KEY_BYTES
 from coord.core.state import Group, Outcome, Session, Slot
 from coord.core.vouching import Voters
 from coord.daemon import quarantine
-from coord.engine.interface import Entry, Ready, RolledBack, StateSnapshot
+from coord.engine.interface import RaftEntry, Ready, RolledBack, StateSnapshot
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.storage.journal import Journal
 from coord.errors import ConfigError, CoordError, StorageError
@@ -79,13 +79,13 @@ class NodeWatcher(Protocol):
 
     def deposed(self, node: "SimNode", raft_term: int) -> None: ...
 
-    def applied(self, node: "SimNode", entry: Entry, events: Sequence[Event]) -> None: ...
+    def applied(self, node: "SimNode", entry: RaftEntry, events: Sequence[Event]) -> None: ...
 
 
 class WatchedReplica(Replica):
     """The real replica, with callbacks for each applied entry and each read that it confirms."""
 
-    on_applied: Callable[[Entry, Sequence[Event]], None]
+    on_applied: Callable[[RaftEntry, Sequence[Event]], None]
     on_confirmed: Callable[[list[int], LogIndex], None]
     # All nodes apply the same entries, and commands are immutable, so they share one decode cache.
     decode = staticmethod(lru_cache(10_000)(decode_command))
@@ -94,7 +94,7 @@ class WatchedReplica(Replica):
         """Lengthens the resend interval for runs in which messages take seconds."""
         self._pending.resend_ms = int(self._pending.resend_ms * max(1, time_scale))
 
-    def _apply(self, entry: Entry) -> list[Event]:
+    def _apply(self, entry: RaftEntry) -> list[Event]:
         events = super()._apply(entry)
         self.on_applied(entry, events)
         return events

@@ -14,7 +14,7 @@ from coord.core.state import State
 from coord.engine.raft.validation import LogEntry
 from coord.engine.storage.journal import Journal
 from coord.engine.storage.segments import PREFIX
-from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import SnapshotStore, StoredSnapshot
 from coord.errors import StorageError
 from tools.sim.cluster.identity import ACTIVE, DAMAGED, ROLLED_BACK
 from tools.sim.cluster.node import SimNode
@@ -33,7 +33,7 @@ POLLS = 60
 BLOCK_BYTES = 4096
 FRAME_MAGIC = b"\x89cJ\n"
 
-PersistentState = tuple[list[LogEntry], int, str | None, Snapshot | None]
+PersistentState = tuple[list[LogEntry], int, str | None, StoredSnapshot | None]
 
 
 def read_persistent_state(disk: MemoryDisk) -> PersistentState:

@@ -8,7 +8,7 @@ from coord.core.vouching import Voter
 from coord.engine import window
 from coord.engine.raft import snapshot_transfer
 from coord.engine.raft.backoff import Backoff
-from coord.engine.raft.handover import Handover
+from coord.engine.raft.handover import LeaderHandover
 from coord.engine.raft.replication import Replicator
 from coord.engine.raft.slow_links import SlowLinks
 from coord.engine.raft.stepper import Stepper
@@ -27,7 +27,7 @@ def low_disk_refuses_renewals(patches: Patches) -> None:
         return original(self, command)
 
     patches.wrap(Stepper, "propose", propose)
-    patches.replace(Handover, "_roomier", lambda _: [])
+    patches.replace(LeaderHandover, "_roomier", lambda _: [])
 
 
 @mutant("a leader with a slow disk hands over", troubles=("disk_slow",))
@@ -41,7 +41,7 @@ def slow_disk_keeps_leader(patches: Patches) -> None:
         return original(self)
 
     patches.wrap(Backoff, "timeout_s", timeout_s)
-    patches.replace(Handover, "choose_successor", lambda _: None)
+    patches.replace(LeaderHandover, "choose_successor", lambda _: None)
     patches.replace(SlowLinks, "choose_invitee", lambda *_: None)
 
 

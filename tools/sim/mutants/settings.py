@@ -7,7 +7,7 @@ from typing import Any
 from coord.core.fsm import restore, transfers
 from coord.core.ids import GroupName
 from coord.core.planning import assignment, moves, planner, ranking
-from coord.core.planning.view import View
+from coord.core.planning.view import LeaderView
 from coord.core.progress import OwnerProgress
 from coord.core.state import Failback, FailoverMode, Group, GroupSpec, Session, State
 from tools.sim.mutants.base import mutant
@@ -40,7 +40,7 @@ def _ignore(patches: Patches, module: object, name: str, **settings: Any) -> Non
     "a paused group does not fail over", group=_group(), faults=("operator_pauses", "member_leaves")
 )
 def pause_ignored(patches: Patches) -> None:
-    def why_blocked(original: Original, view: View, group: Group, *rest: Any) -> Any:
+    def why_blocked(original: Original, view: LeaderView, group: Group, *rest: Any) -> Any:
         return original(view, replace(group, pause=None), *rest)
 
     patches.wrap(assignment, "why_blocked", why_blocked)
@@ -48,10 +48,10 @@ def pause_ignored(patches: Patches) -> None:
 
 @_mutant("max_lag is measured against the primary, also after its death", group=_group(max_lag=10))
 def max_lag_forgotten(patches: Patches) -> None:
-    def furthest(view: View, group: Group) -> int:
+    def furthest(view: LeaderView, group: Group) -> int:
         return max((one.report.progress for one in view.candidates(group)), default=-1)
 
-    patches.replace(View, "max_progress", furthest)
+    patches.replace(LeaderView, "max_progress", furthest)
 
 
 @_mutant("a new leader knows how far a dead primary had written", group=_group(max_lag=10))
@@ -87,7 +87,7 @@ def endless_handover(patches: Patches) -> None:
     fault_scale=3,
 )
 def restored_standbys_trusted(patches: Patches) -> None:
-    def check(original: Original, view: View, group: Group) -> Any:
+    def check(original: Original, view: LeaderView, group: Group) -> Any:
         return original(view, replace(group, heirs=(), data=""))
 
     patches.replace(restore, "_drop_stale_data", lambda group: group)

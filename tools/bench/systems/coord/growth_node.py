@@ -25,7 +25,7 @@ from coord.core.state import Cause, Group, GroupSpec, Opening, Settings, State
 from coord.daemon.gc_tuning import gc_disabled, tune_gc
 from coord.engine.raft.syncobj import SyncObjEngine
 from coord.engine.settings import EngineSettings
-from coord.node.coordinator import Coordinator
+from coord.node.coordinator import RaftCoordinator
 from coord.node.replica import Replica
 from coord.node.waiters import Waiters
 from coord.store.v1 import peer_pb2
@@ -78,7 +78,7 @@ class GrowthNode:
             acknowledge=waiters.acknowledge_vouched,
             groups=groups,
         )
-        self.coordinator = Coordinator(
+        self.coordinator = RaftCoordinator(
             replica=self.replica,
             waiters=waiters,
             engine=engine,
