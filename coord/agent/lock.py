@@ -16,7 +16,7 @@ from coord.agent.drivers.base import RoleContext
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import READ_S, GuardedProcess, GuardianClient
 from coord.agent.process.own_guardian import OwnGuardian
-from coord.agent.supervisor.actions import Action, Grant, SetKillDeadline, Start, Stop
+from coord.agent.supervisor.actions import Action, AgentGrant, SetKillDeadline, Start, Stop
 from coord.agent.supervisor.machine import Supervisor
 from coord.agent.supervisor.settings import Rules
 from coord.client import aio, records
@@ -136,7 +136,7 @@ class LockedCommand:
         )
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None
-        self._grant: Grant | None = None
+        self._grant: AgentGrant | None = None
         """The grant that the command was started under."""
         self._kill_at_ms: MemberMs | None = None
         self._expired = False
@@ -203,12 +203,14 @@ class LockedCommand:
 
     def _on_promote(self, granted: records.Grant) -> None:
         if self._program is None and self._member.term(granted.slot) == granted.term:
-            self._apply(self._supervisor.promoted(self._now(), Grant(granted.slot, granted.term)))
+            self._apply(
+                self._supervisor.promoted(self._now(), AgentGrant(granted.slot, granted.term))
+            )
             self._on_update()
 
     async def _on_demote(self, granted: records.Grant) -> None:
         """The slot moves when this returns."""
-        grant = Grant(granted.slot, granted.term)
+        grant = AgentGrant(granted.slot, granted.term)
         if grant == self._grant:
             self._demotion = granted.why
         self._apply(self._supervisor.demoted(self._now(), grant))
@@ -265,7 +267,7 @@ class LockedCommand:
                 self._clock, wake_at, lambda: self._apply(supervisor.tick(self._now()))
             )
 
-    def _start(self, grant: Grant) -> None:
+    def _start(self, grant: AgentGrant) -> None:
         """Runs at most once, because the supervisor is never told of the exit."""
         request, member = self._request, self._member.member
         context = RoleContext(

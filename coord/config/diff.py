@@ -76,7 +76,7 @@ class ClusterConfig:
 
 
 @dataclass(slots=True)
-class Plan:
+class ConfigDiff:
     """The differences, and the settings and groups that remove those with `Action.APPLY`."""
 
     settings: Settings
@@ -84,7 +84,7 @@ class Plan:
     differences: list[Difference] = field(default_factory=list)
 
 
-def compare(file: ConfigFile, cluster: ClusterConfig) -> Plan:
+def compare(file: ConfigFile, cluster: ClusterConfig) -> ConfigDiff:
     """Compares the replicated settings. Raises ConfigError if the file is another cluster's."""
     own_id, cluster_id = file.config.cluster.id, cluster.settings.cluster_id
     if own_id != cluster_id:
@@ -93,7 +93,7 @@ def compare(file: ConfigFile, cluster: ClusterConfig) -> Plan:
             f"'{cluster_id}', which cannot change; to rename it, set both [cluster] name and "
             f'id = "{cluster_id}"'
         )
-    plan = Plan(cluster.settings)
+    plan = ConfigDiff(cluster.settings)
     _compare_settings(plan, file.config.settings, cluster)
     for name, spec in file.config.groups:
         _compare_group(plan, name, spec, file.group_keys[name], cluster)
@@ -109,7 +109,7 @@ def _applicable(key: str, file: str, cluster: str) -> Difference:
     return Difference(key, file, cluster, Action.APPLY, remedy)
 
 
-def _compare_settings(plan: Plan, wanted: Settings, cluster: ClusterConfig) -> None:
+def _compare_settings(plan: ConfigDiff, wanted: Settings, cluster: ClusterConfig) -> None:
     for key, attribute, text in _SETTINGS:
         new, old = getattr(wanted, attribute), getattr(cluster.settings, attribute)
         if new == old:
@@ -127,7 +127,11 @@ def _compare_settings(plan: Plan, wanted: Settings, cluster: ClusterConfig) -> N
 
 
 def _compare_group(
-    plan: Plan, name: GroupName, wanted: GroupSpec, stated: Collection[str], cluster: ClusterConfig
+    plan: ConfigDiff,
+    name: GroupName,
+    wanted: GroupSpec,
+    stated: Collection[str],
+    cluster: ClusterConfig,
 ) -> None:
     section, group = f"group[{name}]", cluster.groups.get(name)
     if name in cluster.deleting:

@@ -11,7 +11,7 @@ import pytest
 
 from coord.agent.backups import rules, scheduler, worker
 from coord.agent.backups.settings import BackupSettings
-from coord.agent.backups.store import Store
+from coord.agent.backups.store import BackupStore
 from coord.agent.config.load import load
 from coord.api.v1 import types_pb2
 from coord.cli.output.database_backups import format_database_backups
@@ -36,7 +36,7 @@ class Member:
         backup = BackupSettings(
             directory=directory, hour=3, minute=0, keep=3, timeout_ms=1, **settings
         )
-        store = Store(directory, "a", lambda _: None)
+        store = BackupStore(directory, "a", lambda _: None)
         self.scheduler = scheduler.BackupScheduler(backup, None, store, self, self)
         self.scheduler.set_serving(True)
 
@@ -146,7 +146,7 @@ async def test_the_first_failure_is_warned_of_only_if_the_newest_is_old(member, 
 async def test_a_directory_that_hangs_is_warned_of(member, monkeypatch):
     await member.after(60)
     answers = threading.Event()
-    monkeypatch.setattr(Store, "read", lambda _: answers.wait() and {})
+    monkeypatch.setattr(BackupStore, "read", lambda _: answers.wait() and {})
     step = asyncio.create_task(member.after(60))
     await asyncio.sleep(0)
     try:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.agent.backups.jobs import Jobs
+from coord.agent.backups.jobs import BackupJobs
 from coord.agent.backups.worker import JOB_VARIABLE
 from coord.agent.config.load import load
 from tools.harness.databases import GROUP, wait_for
@@ -127,7 +127,7 @@ def dumping(host):
 
     member = load(host.home / "agent.toml").members[0]
     draft = Path(tempfile.mkdtemp(dir=host.home))
-    job = Jobs(None, member.database, host.home, None)._prepare_dump(draft)
+    job = BackupJobs(None, member.database, host.home, None)._prepare_dump(draft)
     job["passwords"].insert(0, "an earlier one")
     environment = os.environ | {JOB_VARIABLE: json.dumps(job)}
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

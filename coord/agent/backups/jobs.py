@@ -25,7 +25,7 @@ CAUSE_FILE: Final = "backup-failure"
 INTERRUPTED: Final = "it was stopped, because the member ceased to serve as primary"
 
 
-class Jobs:
+class BackupJobs:
     """Runs one program at a time. Methods raise CoordError and OSError."""
 
     def __init__(

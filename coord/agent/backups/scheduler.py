@@ -10,9 +10,9 @@ import logging
 from typing import Final
 
 from coord.agent.backups import rules
-from coord.agent.backups.jobs import Jobs
+from coord.agent.backups.jobs import BackupJobs
 from coord.agent.backups.settings import BackupSettings
-from coord.agent.backups.store import Store, Stored
+from coord.agent.backups.store import BackupStore, Stored
 from coord.agent.settings import Identity
 from coord.api.v1 import discovery_pb2, types_pb2
 from coord.client.discovery import Client
@@ -49,7 +49,12 @@ async def others_backups(identity: Identity, clock: Clock) -> list[int]:
 
 class BackupScheduler:
     def __init__(
-        self, settings: BackupSettings, identity: Identity, store: Store, jobs: Jobs, clock: Clock
+        self,
+        settings: BackupSettings,
+        identity: Identity,
+        store: BackupStore,
+        jobs: BackupJobs,
+        clock: Clock,
     ) -> None:
         self._settings = settings
         self._identity = identity

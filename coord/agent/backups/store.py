@@ -23,7 +23,7 @@ class Stored(NamedTuple):
     is_copied: bool
 
 
-class Store:
+class BackupStore:
     """Methods block, and raise OSError."""
 
     def __init__(self, directory: Path, member: str, chown: Callable[[Path], None]) -> None:

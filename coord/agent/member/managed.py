@@ -155,12 +155,14 @@ class ManagedMember:
         )
         self._backups = None
         if settings.backup and settings.database:
-            from coord.agent.backups.jobs import Jobs
+            from coord.agent.backups.jobs import BackupJobs
             from coord.agent.backups.scheduler import BackupScheduler
-            from coord.agent.backups.store import Store
+            from coord.agent.backups.store import BackupStore
 
-            store = Store(settings.backup.directory, settings.member.id, settings.database.chown)
-            jobs = Jobs(settings.backup, settings.database, settings.state, processes)
+            store = BackupStore(
+                settings.backup.directory, settings.member.id, settings.database.chown
+            )
+            jobs = BackupJobs(settings.backup, settings.database, settings.state, processes)
             self._backups = BackupScheduler(settings.backup, settings.member, store, jobs, clock)
         self._diagnostics = DiagnosticsCollector(
             self._database,

@@ -17,7 +17,7 @@ from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardedProcess, GuardianClient
 from coord.agent.process.server_log import RELAY_VARIABLE
 from coord.agent.settings import StopMode
-from coord.agent.supervisor.actions import Apply, Grant, RoleChange
+from coord.agent.supervisor.actions import AgentGrant, Apply, RoleChange
 from coord.agent.supervisor.machine import Hang, Supervisor
 from coord.agent.supervisor.state import Phase
 from coord.agent.virtual_ip.keeper import AddressKeeper
@@ -65,7 +65,7 @@ class ProgramRunner:
         self._tasks = BackgroundTasks()
         self._preparing: asyncio.Future[None] | None = None
         self._role_change: asyncio.Future[None] | None = None
-        self._cleanup_grant: Grant | None = None
+        self._cleanup_grant: AgentGrant | None = None
         self._checks = Checks(
             settings.checks,
             processes,
@@ -86,7 +86,7 @@ class ProgramRunner:
         pid = self.process.pid if self.process else None
         return pid.result() if pid and pid.done() and not pid.cancelled() else None
 
-    def start(self, grant: Grant | None) -> None:
+    def start(self, grant: AgentGrant | None) -> None:
         context = self._session.role_context(grant)
         preparing = self._preparing = asyncio.ensure_future(self._driver.prepare(context))
 
@@ -120,7 +120,7 @@ class ProgramRunner:
         elif self._preparing is not None:
             self._preparing.cancel()
 
-    def change_role(self, change: RoleChange, grant: Grant | None) -> None:
+    def change_role(self, change: RoleChange, grant: AgentGrant | None) -> None:
         context = self._session.role_context(grant, demoting=change == RoleChange.DEMOTE)
         log.info("%s: changing the program's role", change.value)
         task = self._role_change = asyncio.ensure_future(self._driver.change_role(change, context))

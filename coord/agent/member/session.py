@@ -13,7 +13,7 @@ from coord.agent.health.dead_disk import DeadDiskRule
 from coord.agent.member.handoff import AgentHandoff
 from coord.agent.member.tasks import BackgroundTasks
 from coord.agent.process.guardian_client import GuardianClient
-from coord.agent.supervisor.actions import Apply, Grant
+from coord.agent.supervisor.actions import AgentGrant, Apply
 from coord.agent.supervisor.machine import Supervisor
 from coord.client import aio, records
 from coord.client.lease.handoff import HandoffTracker, SessionHandoff
@@ -85,7 +85,7 @@ class GroupSession:
         self._on_update = on_update
         self._not_serving = not_serving
         self._accepted = inherited.program.working if inherited else None
-        self._declined: set[Grant] = set()
+        self._declined: set[AgentGrant] = set()
         """Granted while the program serves another slot."""
         self._stopped = asyncio.Event()
         self._informed = asyncio.Event()
@@ -197,7 +197,7 @@ class GroupSession:
         """As last reported. In failsafe mode, that may have been to the previous agent."""
         return self._failsafe.primary if self._failsafe.inherited else self.member.primary()
 
-    def role_context(self, grant: Grant | None, *, demoting: bool = False) -> RoleContext:
+    def role_context(self, grant: AgentGrant | None, *, demoting: bool = False) -> RoleContext:
         primary = self._owner_of(grant, demoting) if grant else self._other_primary()
         return RoleContext(
             group=self.member.group,
@@ -214,7 +214,7 @@ class GroupSession:
         primary = self.primary()
         return primary if primary and primary.member != self.member.member else None
 
-    def _owner_of(self, grant: Grant, demoting: bool) -> records.Primary:
+    def _owner_of(self, grant: AgentGrant, demoting: bool) -> records.Primary:
         """This member, unless it is being demoted and its successor is known."""
         reported, own = self.member.primary(grant.slot), self._settings.member
         if demoting and reported and reported.term > grant.term:
@@ -264,7 +264,7 @@ class GroupSession:
         )
 
     def _on_promote(self, granted: records.Grant) -> None:
-        grant, own = Grant(granted.slot, granted.term), self._accepted
+        grant, own = AgentGrant(granted.slot, granted.term), self._accepted
         if self.member.term(grant.slot) != grant.term:
             return  # It was lost before this callback started.
         if own is not None and own != grant and self.member.term(own.slot) == own.term:
@@ -279,7 +279,7 @@ class GroupSession:
     async def _on_demote(self, granted: records.Grant) -> None:
         """Returns when the program no longer works under the grant. Only then does the slot
         move."""
-        grant = Grant(granted.slot, granted.term)
+        grant = AgentGrant(granted.slot, granted.term)
         if grant in self._declined:
             self._declined.remove(grant)
             return

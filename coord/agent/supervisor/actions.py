@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 from coord.interfaces import MemberMs
 
 
-class Grant(NamedTuple):
+class AgentGrant(NamedTuple):
     """A slot owned under a term."""
 
     slot: int
@@ -35,7 +35,7 @@ class SetKillDeadline:
 class Start:
     """Start the program, then call `started` and later `exited`."""
 
-    grant: Grant | None
+    grant: AgentGrant | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class ChangeRole:
     """Have the driver apply a role change, then call `role_change_finished`."""
 
     change: RoleChange
-    grant: Grant | None
+    grant: AgentGrant | None
 
 
 @dataclass(frozen=True, slots=True)

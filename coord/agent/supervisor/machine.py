@@ -43,8 +43,8 @@ from enum import Enum
 
 from coord.agent.supervisor.actions import (
     Action,
+    AgentGrant,
     ChangeRole,
-    Grant,
     Interrupt,
     ReportHealth,
     RoleChange,
@@ -110,9 +110,9 @@ class Supervisor:
 
         # What the coordinator has said.
         self._admission = JoinState.WAITING
-        self._granted: Grant | None = None
+        self._granted: AgentGrant | None = None
         """The coordinator's current grant to this member. `_work` follows it, with a delay."""
-        self._revoked: Grant | None = None
+        self._revoked: AgentGrant | None = None
         """The grant for which the coordinator awaits `Stopped`."""
         self._group = GroupView()
         self.paused = False
@@ -174,7 +174,7 @@ class Supervisor:
         return self._attempt.phase if self._attempt else Phase.DOWN
 
     @property
-    def active_grant(self) -> Grant | None:
+    def active_grant(self) -> AgentGrant | None:
         """The grant that processes may be working under. Set before they start, and cleared after
         they have stopped."""
         return self._work.grant if self._work else None
@@ -185,7 +185,7 @@ class Supervisor:
         return self._change.kind if self._change else None
 
     @property
-    def holding(self) -> Grant | None:
+    def holding(self) -> AgentGrant | None:
         """The grant under which the virtual IPs belong on this host."""
         return self._work.grant if self._work and self._work.wants_addresses else None
 
@@ -286,7 +286,7 @@ class Supervisor:
         )
         return running and now < self._start_deadline_ms() and not self.rules.has_data
 
-    def holds(self, now: MemberMs, grant: Grant) -> bool:
+    def holds(self, now: MemberMs, grant: AgentGrant) -> bool:
         """Whether a virtual IP may be added under the grant at this instant."""
         return self.holding == grant and now < self.deadlines.stop_at_ms()
 
@@ -381,12 +381,12 @@ class Supervisor:
         actions = self._stop("the member may not join its group") if refused else []
         return actions + self._reconcile(now)
 
-    def promoted(self, now: MemberMs, grant: Grant) -> list[Action]:
+    def promoted(self, now: MemberMs, grant: AgentGrant) -> list[Action]:
         self._granted = grant
         self._retry_at_ms = MemberMs(0)
         return self._reconcile(now)
 
-    def demoted(self, now: MemberMs, grant: Grant) -> list[Action]:
+    def demoted(self, now: MemberMs, grant: AgentGrant) -> list[Action]:
         """The coordinator is revoking the grant, or has revoked it. `Stopped` acknowledges that."""
         if self._granted == grant:
             self._granted = None
@@ -499,7 +499,9 @@ class Supervisor:
             actions = self._handle_failed_check(now, name, reason, hang)
         return actions + self._reconcile(now)
 
-    def addresses_checked(self, now: MemberMs, grant: Grant | None, fault: str) -> list[Action]:
+    def addresses_checked(
+        self, now: MemberMs, grant: AgentGrant | None, fault: str
+    ) -> list[Action]:
         """`fault` is why the virtual IPs are not on this host under `grant`, or without a grant,
         why they could not be. It is empty if all is well."""
         work = self._work
@@ -590,7 +592,7 @@ class Supervisor:
     def _start_deadline_ms(self) -> MemberMs:
         return max(self._started_ms, self._progressed_ms) + self.start_timeout_ms
 
-    def _desired_grant(self, now: MemberMs) -> Grant | None:
+    def _desired_grant(self, now: MemberMs) -> AgentGrant | None:
         """The grant that the program should work under now."""
         safe = not self._leaving and now < self.deadlines.stop_at_ms()
         return self._granted if safe else None

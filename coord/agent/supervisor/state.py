@@ -15,7 +15,7 @@ from dataclasses import asdict, dataclass, replace
 from enum import Enum, auto
 from typing import Any, Literal, NamedTuple, Self
 
-from coord.agent.supervisor.actions import Grant, RoleChange
+from coord.agent.supervisor.actions import AgentGrant, RoleChange
 from coord.interfaces import MemberMs
 
 
@@ -80,7 +80,7 @@ class LaunchState(Enum):
 class RunAttempt:
     """One attempt to run the program, from its preparation to the exit of its last process."""
 
-    prepared_for: Grant | None
+    prepared_for: AgentGrant | None
     """The active grant when it began or was taken over; None for a standby."""
     phase: Literal[Phase.STARTING, Phase.READY, Phase.STOPPING] = Phase.STARTING
     launch: LaunchState = LaunchState.PREPARING
@@ -139,7 +139,7 @@ class Work:
     """Exists for as long as a process or a virtual IP may be in use under a grant (rules 1 and 5).
     That can be longer than the coordinator's grant lasts."""
 
-    grant: Grant
+    grant: AgentGrant
     kill_at_ms: MemberMs
     """The kill deadline that the guardian was last given."""
     stage: Stage = Stage.PENDING
@@ -189,7 +189,7 @@ class SupervisorHandoff:
     The field names are JSON keys that agents of different releases exchange: do not rename them.
     """
 
-    working: Grant | None
+    working: AgentGrant | None
     """See `Supervisor.active_grant`."""
     began: bool
     """The program's process had been started."""
@@ -210,4 +210,4 @@ class SupervisorHandoff:
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> Self:
         working = fields["working"]
-        return replace(cls(**fields), working=Grant(*working) if working else None)
+        return replace(cls(**fields), working=AgentGrant(*working) if working else None)

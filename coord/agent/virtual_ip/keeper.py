@@ -13,7 +13,7 @@ from typing import Final
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.redaction import name_of
 from coord.agent.settings import VirtualIp
-from coord.agent.supervisor.actions import Apply, Grant
+from coord.agent.supervisor.actions import AgentGrant, Apply
 from coord.agent.supervisor.machine import Supervisor
 from coord.agent.virtual_ip import interface as host
 from coord.agent.virtual_ip.announce import announce
@@ -69,7 +69,7 @@ class AddressKeeper:
         """Added by this agent, so never taken for the host's own."""
         self._shared: set[VirtualIp] = set()
         """See `Interface.was_shared`."""
-        self._hooked: Grant | None = None
+        self._hooked: AgentGrant | None = None
         """The grant under which the address of `AddressPlan.hooked` has been seen here."""
 
     def start(self) -> None:
@@ -118,7 +118,7 @@ class AddressKeeper:
             interval_s = max(INTERVAL_S, min(scaled(INTERVAL_S), lease_ms / 3000))
             await wait_at_most(self._changed, interval_s)
 
-    async def _reconcile(self, grant: Grant | None) -> str:
+    async def _reconcile(self, grant: AgentGrant | None) -> str:
         """Returns why the host cannot serve at an address. Raises Unavailable if a change fails."""
         plan = self._plan
         for virtual in list(plan.former):
@@ -192,7 +192,7 @@ class AddressKeeper:
         if task := self._announcing.pop(virtual, None):
             task.cancel()
 
-    async def _watch_hooked(self, grant: Grant | None) -> None:
+    async def _watch_hooked(self, grant: AgentGrant | None) -> None:
         """Makes on_promote run again if its address has disappeared. An address that was never
         here is ignored: the hook may add it in another network namespace."""
         if grant is None or (virtual := self._plan.hooked) is None:
@@ -206,11 +206,11 @@ class AddressKeeper:
             log.warning("adding %s again: something has removed it", virtual)
             self._plan.promote_again = True
 
-    def _may_promote(self, grant: Grant | None) -> bool:
+    def _may_promote(self, grant: AgentGrant | None) -> bool:
         supervisor = self._supervisor
         return grant is not None and supervisor.keeps_grant and supervisor.holds(self._now(), grant)
 
-    async def _run_due_hooks(self, grant: Grant | None) -> None:
+    async def _run_due_hooks(self, grant: AgentGrant | None) -> None:
         """See `plan`."""
         plan = self._plan
         for hook in list(plan.former_hooks):

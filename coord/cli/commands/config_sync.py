@@ -17,7 +17,14 @@ from coord.cli.output.render import GOOD, WARN, colorize, pluralize, printable, 
 from coord.cli.paths import STDIN, PathType
 from coord.cli.rpc.client import ClusterClient
 from coord.cli.rpc.endpoints import DEFAULT_CONFIG, connect
-from coord.config.diff import Action, ClusterConfig, Difference, Plan, compare, compare_running
+from coord.config.diff import (
+    Action,
+    ClusterConfig,
+    ConfigDiff,
+    Difference,
+    compare,
+    compare_running,
+)
 from coord.config.document import read_file
 from coord.core.spec import Failback
 from coord.system.files import is_special
@@ -55,7 +62,7 @@ class Comparison:
             longest_lease_ms=duration_from_proto(response.longest_lease),
             longest_lease_member=response.longest_lease_member,
         )
-        self.plan: Plan = compare(file, self.cluster)
+        self.plan: ConfigDiff = compare(file, self.cluster)
         self.plan.differences += compare_running(file, {n.name: n.values for n in response.nodes})
         self.unchecked = [node.name for node in response.nodes if not node.values]
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from coord.agent.member.handoff import AgentHandoff
-from coord.agent.supervisor.actions import Grant
+from coord.agent.supervisor.actions import AgentGrant
 from coord.core.replication import ReplicationState
 
 REQUIRED = {
@@ -45,7 +45,7 @@ OPTIONAL = {
 @pytest.mark.parametrize("stored", [REQUIRED, REQUIRED | OPTIONAL])
 def test_the_keys_are_read_and_written_unchanged(stored):
     handoff = AgentHandoff.from_json(stored)
-    assert handoff.program.working == Grant(0, 7)
+    assert handoff.program.working == AgentGrant(0, 7)
     assert json.loads(json.dumps(handoff.to_json())) == stored
 
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.agent.supervisor.actions import Grant, ReportHealth, Start, StepDown, Stop
+from coord.agent.supervisor.actions import AgentGrant, ReportHealth, Start, StepDown, Stop
 from coord.agent.supervisor.machine import OFFER_MS, Hang, Supervisor
 from coord.agent.supervisor.settings import CheckRule, Rules
 
-GRANT = Grant(0, 1)
+GRANT = AgentGrant(0, 1)
 REASON = "check 'db' failed 1 times: no answer"
 
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from coord.agent.supervisor.actions import (
+    AgentGrant,
     ChangeRole,
-    Grant,
     Interrupt,
     ReportHealth,
     RoleChange,
@@ -26,7 +26,7 @@ from coord.agent.supervisor.settings import ADDRESS_CHECK, CheckRule, Rules
 from coord.agent.supervisor.state import Phase, SupervisorHandoff
 
 LEASE_MS = 3000
-FIRST, SECOND = Grant(0, 1), Grant(0, 2)
+FIRST, SECOND = AgentGrant(0, 1), AgentGrant(0, 2)
 
 
 class Harness:
@@ -480,13 +480,13 @@ def test_a_member_that_could_not_start_backs_off_while_another_has_the_slot(owne
     harness = primary(always=False)
     for term, wait_s in enumerate(waits_s, 1):
         fail_starts(harness, 4)
-        harness.do("demoted", Grant(0, term))
+        harness.do("demoted", AgentGrant(0, term))
         harness.do("follow", *owner)
         pass_time(harness, 1000 * wait_s - 100)
         assert not reports(harness)[-1]
         pass_time(harness, 100)
         assert reports(harness)[-1]
-        assert harness.do("promoted", Grant(0, term + 1)) == [Start(Grant(0, term + 1))]
+        assert harness.do("promoted", AgentGrant(0, term + 1)) == [Start(AgentGrant(0, term + 1))]
 
 
 def time_until_healthy(harness):
@@ -501,11 +501,11 @@ def test_a_member_whose_program_is_never_ready_backs_off():
     harness = starting()
     for term, wait_s in enumerate([0, 30, 60, 120], 1):
         harness.wait(100)
-        harness.do("demoted", Grant(0, term))
+        harness.do("demoted", AgentGrant(0, term))
         harness.exit()
         harness.do("follow", "b")
         assert time_until_healthy(harness) == 1000 * wait_s
-        harness.do("promoted", Grant(0, term + 1))
+        harness.do("promoted", AgentGrant(0, term + 1))
         harness.do("started")
 
 
@@ -525,10 +525,10 @@ def test_a_member_whose_promotions_fail_backs_off(always):
     harness = Harness(always=always, role_changes=frozenset(RoleChange) - {RoleChange.STANDBY})
     harness.renew()
     for term, wait_s in enumerate([1, 2, 4, 8, 16, 30, 30], 1):
-        harness.do("promoted", Grant(0, term))
+        harness.do("promoted", AgentGrant(0, term))
         harness.do("started")
         assert harness.do("role_change_finished", False, "exit code 1") == [StepDown(0)]
-        harness.do("demoted", Grant(0, term))
+        harness.do("demoted", AgentGrant(0, term))
         if harness.do("role_change_finished", True) != [Stopped()]:
             harness.exit()
         assert time_until_healthy(harness) == 1000 * wait_s
@@ -796,7 +796,7 @@ def test_no_event_order_allows_work_past_the_kill_deadline_or_after_the_slot_mov
             lease_end = harness.now + LEASE_MS
         elif event == 3 and granted is None and harness.now < lease_end:
             terms += 1
-            granted = Grant(0, terms)
+            granted = AgentGrant(0, terms)
             harness.do("promoted", granted)
         elif event == 4 and granted is not None:
             before = len(harness.done)
@@ -890,7 +890,7 @@ def test_a_server_started_before_joining_follows_no_primary_and_stops_if_refused
 
 def test_a_standby_that_is_promoted_during_a_clone_is_prepared_again() -> None:
     supervisor = Supervisor(Rules(role_specific_start=True))
-    grant = Grant(0, 1)
+    grant = AgentGrant(0, 1)
     assert Start(None) in supervisor.joined(0)
     supervisor.renewed(0, left_ms=1000, lease_ms=1000)
     assert any(isinstance(action, Stop) for action in supervisor.promoted(0, grant))
