@@ -35,7 +35,7 @@ class AgentHandoff:
     replication: ReplicationState | None = None
     """Only for a database."""
     pause: dict[str, str] | None = None
-    """See `Checks.tolerated`. Only while the group is paused."""
+    """See `CheckResults.tolerated`. Only while the group is paused."""
     virtual_ip: dict[str, Any] | None = None
     """See `AddressPlan.to_json`."""
     restart: dict[str, Any] | None = None

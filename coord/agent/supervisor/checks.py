@@ -43,7 +43,7 @@ class CheckState:
         return self.verdict in (CheckVerdict.UNHEALTHY, CheckVerdict.TOLERATED)
 
 
-class Checks:
+class CheckResults:
     def __init__(self, rules: Mapping[str, CheckRule]) -> None:
         self._rules = rules
         self._of_program = [name for name, rule in rules.items() if not rule.host]

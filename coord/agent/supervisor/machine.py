@@ -56,7 +56,7 @@ from coord.agent.supervisor.actions import (
     UpdateAddresses,
     WriteLog,
 )
-from coord.agent.supervisor.checks import Checks, CheckVerdict
+from coord.agent.supervisor.checks import CheckResults, CheckVerdict
 from coord.agent.supervisor.deadlines import Deadlines
 from coord.agent.supervisor.failures import (
     UNHEALTHY_MS,
@@ -106,7 +106,7 @@ class Supervisor:
     ) -> None:
         self.rules = rules
         self.deadlines = Deadlines(rules.stop_timeout_ms, last_interruption)
-        self.checks = Checks(rules.checks)
+        self.checks = CheckResults(rules.checks)
 
         # What the coordinator has said.
         self._admission = JoinState.WAITING
@@ -338,7 +338,7 @@ class Supervisor:
         """Restores a previous agent's state. No action follows until the caller has passed on what
         the member still owns: `promoted`, if it applies, and then `joined`.
 
-        `pause` is the previous `Checks.tolerated` if the group was paused.
+        `pause` is the previous `CheckResults.tolerated` if the group was paused.
         """
         self.deadlines.until_ms, self.deadlines.lease_ms = now + left_ms, lease_ms
         self._budget.failures = handoff.failures
