@@ -6,7 +6,6 @@ agent's guardian enforces that. Unlike the agent, this never restarts or hands o
 
 import asyncio
 import logging
-import os
 import signal
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
@@ -19,14 +18,14 @@ from coord.agent.process.own_guardian import OwnGuardian
 from coord.agent.supervisor.actions import Action, AgentGrant, SetKillDeadline, Start, Stop
 from coord.agent.supervisor.machine import Supervisor
 from coord.agent.supervisor.settings import Rules
-from coord.client import aio, records
+from coord.client import records
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.locks.holders import ENCLOSING_VARIABLE, enclosing_holders, new_member_id
-from coord.client.locks.opening import note_acquired, request_lock
+from coord.client.locks.opening import note_acquired, open_for_lock
+from coord.client.member.options import Connector, SessionOptions
+from coord.client.member.session import MemberSession
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
-from coord.client.transport.channel import ENDPOINTS_VARIABLE, Tls, Token
-from coord.client.transport.directory import NodeDirectory
-from coord.client.witness import VARIABLE as WITNESS_VARIABLE
+from coord.client.transport.channel import ENDPOINTS_VARIABLE
 from coord.errors import Conflict
 from coord.interfaces import MemberMs
 from coord.system.host_clock import member_clock
@@ -44,7 +43,7 @@ FORWARDED_SIGNALS = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LockRequest:
+class CommandRequest:
     group: str
     slots: int
     command: Sequence[str]
@@ -59,9 +58,7 @@ class LockRequest:
     join_timeout_ms: int
     stop_timeout_ms: int
     endpoints: Sequence[str]
-    tls: Tls | None
-    token: Token | None
-    discover: bool | NodeDirectory
+    connector: Connector
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,10 +90,8 @@ Outcome = Exited | NotAcquired | Lost
 class LockedCommand:
     """Joins the group as a new member, runs the command when it gets a slot, and leaves."""
 
-    def __init__(self, request: LockRequest) -> None:
+    def __init__(self, request: CommandRequest) -> None:
         """Call in a running event loop, in the main thread."""
-        # A witness would report this process's death while the command is still running.
-        os.environ.pop(WITNESS_VARIABLE, None)
         name = new_member_id()
         suffix = "-".join(name.split("-")[-2:])
         self._request = request
@@ -112,28 +107,24 @@ class LockedCommand:
         )
         tracker = self._tracker = LeaseTracker()
         tracker.add_stop_margin(self._supervisor.deadlines.stop_margin_ms)
-        self._member = aio.Member(
+        opening = open_for_lock(
             request.group,
             name,
-            endpoints=request.endpoints,
-            tls=request.tls,
-            token=request.token,
-            discover=request.discover,
-            capacity=1,
-            open_timeout_ms=request.join_timeout_ms,
-            on_promote=self._on_promote,
-            on_demote=self._on_demote,
-            end_stuck_callbacks=False,  # The guardian bounds the wait in `_on_demote`.
-            clock=self._clock,
-            _tracker=tracker,
-        )
-        request_lock(
-            self._member,
             wait=request.wait,
             create=request.create,
             min_hold_ms=request.min_hold_ms,
             lease_ms=request.lease_ms,
         )
+        # No witness: it would report this process's death while the command is still running.
+        options = SessionOptions(
+            open_timeout_ms=request.join_timeout_ms,
+            on_promote=self._on_promote,
+            on_demote=self._on_demote,
+            stop_margin_ms=0,  # The supervisor times the stop.
+            end_stuck_callbacks=False,  # The guardian bounds the wait in `_on_demote`.
+            tracker=tracker,
+        )
+        self._member = MemberSession(opening, request.connector, options)
         self._outcome: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
         self._program: GuardedProcess | None = None
         self._grant: AgentGrant | None = None
@@ -165,22 +156,27 @@ class LockedCommand:
                 joining.result()
             outcome = await asyncio.shield(self._outcome)
             if self._program is not None and isinstance(outcome, Exited):
-                self._member._require_runner().on_slow_close = self._on_slow_close
-                await asyncio.wait({self._member._begin_closing()})
+                self._member.require_runner().on_slow_close = self._on_slow_close
+                await asyncio.wait({self._member.begin_closing()})
             return outcome
 
     async def _join(self, stack: AsyncExitStack) -> None:
         await self._processes.open()
         try:
-            await stack.enter_async_context(self._member)
+            await self._member.start()
         except Conflict as refusal:
             if (holder := refusal.facts.get("holder")) is None:
                 raise
             self._finish(NotAcquired([holder] if holder else [], refusal.message))
             return
-        self._member.set_update_callback(self._on_update)
+        stack.push_async_exit(lambda _kind, error, _traceback: self._leave(error))
+        self._member.require_runner().on_update = self._on_update
         self._apply(self._supervisor.joined(self._now()))
         self._on_update()
+
+    async def _leave(self, error: BaseException | None) -> None:
+        self._member.block_failed = isinstance(error, Exception)
+        await self._member.close()
 
     # ---- events ----
 
@@ -191,7 +187,7 @@ class LockedCommand:
             "trying for another minute",
             self._request.group,
         )
-        self._slow_release = self._member._begin_closing()
+        self._slow_release = self._member.begin_closing()
 
     def _on_signal(self, number: int) -> None:
         if self._slow_release is not None:
@@ -279,7 +275,7 @@ class LockedCommand:
             primary=member,
         )
         self._grant = grant
-        note_acquired(self._member)
+        note_acquired(self._member.request)
         self._program = self._processes.run(
             request.command,
             {

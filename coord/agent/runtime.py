@@ -35,7 +35,7 @@ from coord.agent.witness.exit_report import build_exit_report
 from coord.agent.witness.monitor import Witness
 from coord.agent.witness.registry import MonitoredMember
 from coord.agent.witness.reporter import Reporter
-from coord.client.shared_connection import SharedConnection
+from coord.client.shared_connection import Multiplexer
 from coord.errors import ConfigError, CoordError
 from coord.system import SystemRandomSource, process_start_time, sleep
 from coord.system.fatal_errors import escalate
@@ -100,7 +100,7 @@ class AgentRuntime:
         self._parent = parent
         self._witness = witness
         self._clock = member_clock(config.host_clock)
-        self._connection = SharedConnection(
+        self._connection = Multiplexer(
             endpoints=config.endpoints,
             tls=config.tls,
             token=config.token or None,

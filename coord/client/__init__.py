@@ -15,8 +15,8 @@ code. The other modules, by job:
   form of both. `shared_connection` serves many members at once, and `records` has the values that
   all of them return. `environment` finds their connection's settings in the COORD_* variables.
   `witness` registers the process with the agent on its host.
-- The packages, each of which imports only later ones: `locks` is built on the public classes,
-  `member` runs a session, `interruptions` deals with stalls and pauses, `runtime` with event loops,
+- The packages, each of which imports only later ones: `locks` makes each use of a lock a member,
+  `member` runs one, `interruptions` deals with stalls and pauses, `runtime` with event loops,
   threads and forks, `callbacks` runs the application's code, `transport` reaches the nodes, `lease`
   has the rules, and `failsafe` those that keep a primary while no node answers.
 

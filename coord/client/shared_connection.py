@@ -7,23 +7,23 @@ and choice of node.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, Unpack
 
 from coord.api.v1 import member_pb2
 from coord.client.aio import Member
 from coord.client.callbacks.sequencer import Callback
+from coord.client.member.options import Connector
+from coord.client.member.session import MemberSession
 from coord.client.runtime.loop_binding import LoopBinding
 from coord.client.sync import MemberOptions
 from coord.client.transport.blocking import BlockingCaller
-from coord.client.transport.channel import Tls, Token, endpoints_or_default
+from coord.client.transport.channel import Tls, Token
 from coord.client.transport.directory import NodeDirectory
 from coord.client.transport.hedging import Unanswered
 from coord.client.transport.stream import GrpcStream, OnEnd, OnMessage, SessionStream, StreamFactory
 from coord.errors import CoordError, Rejected, TooMuch, Unauthenticated, Unavailable
 from coord.interfaces import Clock, RandomSource
-from coord.system import SystemRandomSource
-from coord.system.host_clock import member_clock
 
 UNSENT_MAX: Final = 20_000
 """Maximum queued messages per stream. All members may join, or release many slots, at once."""
@@ -49,9 +49,6 @@ class SharedConnection:
         ...
     """
 
-    _is_kept = False
-    """Whether streams stay open without members, as those of locks do."""
-
     def __init__(
         self,
         *,
@@ -65,24 +62,7 @@ class SharedConnection:
         host_clock: str = "",
     ) -> None:
         """The arguments are those of `Member`."""
-        self._endpoints = endpoints_or_default(endpoints, has_tls=tls is not None)
-        self._options: dict[str, Any] = {
-            "tls": tls,
-            "token": token,
-            "discover": NodeDirectory.of(self._endpoints, discover, cluster),
-            "clock": clock or member_clock(host_clock),
-            "rng": rng or SystemRandomSource(),
-        }
-        self._streams: dict[str, _MultiplexedStream] = {}
-        self._batch_window_s = 0.0
-        """How long a heartbeat waits for others; 0 until a session has reported its interval."""
-        self._batches_sent = 0
-        """Heartbeat batches sent since the last alignment check."""
-        self._align_timer: asyncio.TimerHandle | None = None
-        self._multiplex = True
-        self._pool: StreamFactory | None = None
-        self._members: dict[Member, None] = {}
-        self._loop = LoopBinding("shared connection")
+        self._shared = Multiplexer(endpoints, tls, token, discover, clock, rng, cluster, host_clock)
 
     def member(
         self,
@@ -95,28 +75,49 @@ class SharedConnection:
         **options: Unpack[MemberOptions],
     ) -> Member:
         """Creates a `Member` on these connections. `options` are its other keyword arguments."""
+        shared = self._shared
         own: dict[str, Any] = {**options}
-        created = Member(
+        return Member(
             group,
             member,
-            endpoints=self._endpoints,
+            endpoints=shared.endpoints,
             on_promote=on_promote,
             on_demote=on_demote,
             on_at_risk=on_at_risk,
-            **self._options,
+            _build=lambda request, _, checked: MemberSession(request, shared, checked),
+            **shared.pool_options,
             **own,
         )
-        created._pool_factory = lambda: self._attach(created)
-        return created
 
-    def _attach(self, member: Member) -> StreamFactory:
+
+class Multiplexer(Connector):
+    """Connects its members through one pool, which is open while any of them is."""
+
+    _is_kept = False
+    """Whether streams stay open without members, as those of locks do."""
+
+    def __init__(self, *arguments: Any, **keywords: Any) -> None:
+        super().__init__(*arguments, **keywords)
+        self._streams: dict[str, _MultiplexedStream] = {}
+        self._batch_window_s = 0.0
+        """How long a heartbeat waits for others; 0 until a session has reported its interval."""
+        self._batches_sent = 0
+        """Heartbeat batches sent since the last alignment check."""
+        self._align_timer: asyncio.TimerHandle | None = None
+        self._multiplex = True
+        self._pool: StreamFactory | None = None
+        self._members: dict[Callable[[], None], None] = {}
+        """The `send_heartbeat` of each."""
+        self._loop = LoopBinding("shared connection")
+
+    def connect(self, send_heartbeat: Callable[[], None]) -> StreamFactory:
         self._loop.claim()
         if self._pool is None:
-            self._pool = StreamFactory(self._endpoints, **self._options)
-        self._members[member] = None
-        return _MemberPool(self, member, self._pool, self._endpoints, **self._options)
+            self._pool = super().connect(send_heartbeat)
+        self._members[send_heartbeat] = None
+        return _MemberPool(self, send_heartbeat, self._pool)
 
-    async def _detach(self, member: Member) -> None:
+    async def _detach(self, member: Callable[[], None]) -> None:
         """Detaches a member that has closed its streams. The last one closes the connections."""
         self._members.pop(member, None)
         if not self._members and not self._is_kept:
@@ -149,8 +150,8 @@ class SharedConnection:
         batches, self._batches_sent = self._batches_sent, 0
         intervals = ALIGN_EVERY_WINDOWS // WINDOWS_PER_INTERVAL
         if batches > BATCHES_PER_INTERVAL_MAX * len(self._streams) * intervals:
-            for member in self._members:
-                member.send_heartbeat()
+            for send_heartbeat in self._members:
+                send_heartbeat()
         self._schedule_alignment()
 
     def _stream(self, endpoint: str, on_message: OnMessage, on_end: OnEnd) -> SessionStream:
@@ -182,14 +183,9 @@ class _MemberPool(StreamFactory):
     """One member's view of the shared pool. It tracks the health of the nodes by itself."""
 
     def __init__(
-        self,
-        connection: SharedConnection,
-        member: Member,
-        shared: StreamFactory,
-        endpoints: Sequence[str],
-        **options: Any,
+        self, connection: Multiplexer, member: Callable[[], None], shared: StreamFactory
     ) -> None:
-        super().__init__(endpoints, **options)
+        super().__init__(connection.endpoints, **connection.pool_options)
         self._connection, self._member, self._shared = connection, member, shared
         self.makes_calls = shared.makes_calls
         self.unanswered = Unanswered()  # One stream serves all members, so none has to wait.
@@ -220,7 +216,7 @@ class _MemberPool(StreamFactory):
 class _MultiplexedStream:
     """One stream to one node. Batches the members' heartbeats and routes replies to them."""
 
-    def __init__(self, connection: SharedConnection, pool: StreamFactory, endpoint: str) -> None:
+    def __init__(self, connection: Multiplexer, pool: StreamFactory, endpoint: str) -> None:
         self.endpoint = endpoint
         self.member_streams: dict[_MemberStream, None] = {}
         self._connection = connection

@@ -11,10 +11,12 @@ from _queue import SimpleQueue  # gevent may have replaced that of `queue`.
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from concurrent import futures
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 from typing import Self, TypedDict, Unpack
 
+from coord.api.v1.member_pb2 import Open
 from coord.client import aio
 from coord.client.callbacks.blocking_calls import (
     BlockingCall,
@@ -25,7 +27,8 @@ from coord.client.callbacks.blocking_calls import (
 from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.libraries import package_of
 from coord.client.callbacks.node_waits import POLL_S, until_overdue
-from coord.client.lease.tracker import LeaseTracker
+from coord.client.member.options import Connector, SessionOptions
+from coord.client.member.session import MemberSession
 from coord.client.records import Change, ConnectionStatus, Grant, Health, MemberStatus, Primary
 from coord.client.runtime.loop_thread import LoopCalls
 from coord.client.transport.channel import Tls, Token
@@ -61,13 +64,13 @@ class MemberOptions(TypedDict, total=False):
     discover: bool
     clock: Clock | None
     rng: RandomSource | None
-    _tracker: LeaseTracker | None
     end_stuck_callbacks: bool
     track_work: bool
     failsafe_address: str
     failsafe_listen: str
     host_clock: str
     cluster: str
+    _build: aio.BuildSession
 
 
 class ClientOptions(TypedDict, total=False):
@@ -106,6 +109,13 @@ class Member:
         on_at_risk: Callable[[Grant], object] | None = None,
         **options: Unpack[MemberOptions],
     ) -> None:
+        inner = options.get("_build", MemberSession)
+
+        def build(request: Open, connector: Connector, checked: SessionOptions) -> MemberSession:
+            self.__session = inner(request, connector, replace(checked, awaits_at_risk=True))
+            return self.__session
+
+        options["_build"] = build
         self._callback_thread = CallbackThread(f"coord-{member}-callbacks")
         self._at_risk_thread = CallbackThread(f"coord-{member}-at-risk")
         self._member = aio.Member(
@@ -116,7 +126,6 @@ class Member:
             on_at_risk=_in_thread(self._at_risk_thread, "on_at_risk", on_at_risk),
             **options,
         )
-        self._member._awaits_at_risk = True
         self.group = group
         self.member = member
         self._calls = LoopCalls("member")
@@ -128,7 +137,7 @@ class Member:
         """Joins the group, as `coord.Member.start` does. In a server that forks workers, call it
         in the worker."""
         self._closing = False
-        joined = self._member._runner is not None and not self._member._runner.leaving
+        joined = self.__session.runner is not None and not self.__session.runner.leaving
         try:
             self._calls.run(self._member.start())
         except CoordError:
@@ -164,7 +173,7 @@ class Member:
             self._calls.run(self._member.close())
         elif threading.get_ident() not in self._work_threads:
             while not futures.wait([closed], POLL_S).done:
-                if self._member._is_wait_overdue():
+                if self.__session.is_wait_overdue():
                     return
             closed.result()
 
@@ -304,7 +313,7 @@ class Member:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        self._member._block_failed = isinstance(error, Exception)
+        self.__session.block_failed = isinstance(error, Exception)
         self.close()
 
     async def _close(self) -> None:

@@ -5,12 +5,16 @@ import warnings
 from asyncio.tasks import sleep
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from dataclasses import replace
 
-from coord.client import aio
+from coord.api.v1.member_pb2 import Open
 from coord.client.callbacks.calls import Call
 from coord.client.member.joining import closed_error
+from coord.client.member.options import Connector, SessionOptions
 from coord.client.member.runner import SessionRunner
+from coord.client.member.session import MemberSession
 from coord.client.records import Grant
+from coord.client.transport.stream import StreamFactory
 from coord.errors import InvalidArgument
 from coord.interfaces import Clock, RandomSource
 from coord.system.logqueue import sdk_queue
@@ -39,14 +43,26 @@ class _RealTimePool(InMemoryPool):
             await super().close()
 
 
+class _InMemoryConnector(Connector):
+    def __init__(self, coordinator: InMemoryCoordinator, replaced: Connector) -> None:
+        super().__init__(replaced.endpoints, **replaced.pool_options)
+        self._coordinator = coordinator
+
+    def connect(self, send_heartbeat: Callable[[], None]) -> StreamFactory:
+        return _RealTimePool(self._coordinator, self.clock, self.rng)
+
+
 class Controls:
     """Runs in the member's event loop. `members.Member` documents the methods."""
 
-    def __init__(self, member: aio.Member) -> None:
-        self._member = member
-        self._coordinator = coordinator = InMemoryCoordinator()
-        member._pool_factory = lambda: _RealTimePool(coordinator, member._clock, member._rng)
-        member._witness = ""
+    def __init__(self) -> None:
+        self._coordinator = InMemoryCoordinator()
+
+    def build(self, request: Open, connector: Connector, options: SessionOptions) -> MemberSession:
+        """Builds the member that it controls."""
+        in_memory = _InMemoryConnector(self._coordinator, connector)
+        self._member = MemberSession(request, in_memory, replace(options, witness=""))
+        return self._member
 
     async def promote(self, slot: int, term: int | None, wait: bool) -> Grant:
         runner, coordinator = await self._joined(), self._coordinator
@@ -100,7 +116,7 @@ class Controls:
 
     async def _joined(self) -> SessionRunner:
         """Waits for a session. A member that has lost one rejoins when its work has stopped."""
-        runner = self._member._require_runner()
+        runner = self._member.require_runner()
         if runner.leaving:
             raise closed_error(f"{self._member.group}/{self._member.member}")
         await self._until(
@@ -109,7 +125,7 @@ class Controls:
         return runner
 
     async def _until(self, condition: Callable[[], bool], problem: str) -> None:
-        runner = self._member._require_runner()
+        runner = self._member.require_runner()
         activities = runner.callbacks._activities.values()
         calls = [one for activity in activities for one in activity.calls]
         try:

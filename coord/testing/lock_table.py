@@ -2,9 +2,9 @@
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Callable
 
 from coord.api.v1 import member_pb2
-from coord.client.aio import Member
 from coord.client.locks.connections import KeptConnection, Target
 from coord.client.transport.stream import StreamFactory
 from coord.core.ids import SessionId
@@ -120,8 +120,8 @@ class LockConnection(KeptConnection):
         super().__init__(target)
         self._table, self._name = table, name
 
-    def _attach(self, member: Member) -> StreamFactory:
-        return InMemoryPool(LockSession(self._table, self._name), member._clock, member._rng)
+    def connect(self, send_heartbeat: Callable[[], None]) -> StreamFactory:
+        return InMemoryPool(LockSession(self._table, self._name), self.clock, self.rng)
 
     async def holders(self, group: str) -> dict[int, str]:
         holder = self._table.locks[self._name].holder_id

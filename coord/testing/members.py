@@ -44,15 +44,15 @@ class Member(aio.Member):
         on_at_risk: Callback | None = None,
         **options: Unpack[MemberOptions],
     ) -> None:
+        self._controls = Controls()
         super().__init__(
             group,
             member,
             on_promote=on_promote,
             on_demote=on_demote,
             on_at_risk=on_at_risk,
-            **_in_memory(options),
+            **_in_memory(options, self._controls),
         )
-        self._controls = Controls(self)
 
     async def promote(self, slot: int = 0, *, term: int | None = None, wait: bool = True) -> Grant:
         """Makes this member the slot's primary, by default under the slot's next term, from 1.
@@ -101,15 +101,15 @@ class SyncMember(sync.Member):
         on_at_risk: Callable[[Grant], object] | None = None,
         **options: Unpack[MemberOptions],
     ) -> None:
+        self._controls = Controls()
         super().__init__(
             group,
             member,
             on_promote=on_promote,
             on_demote=on_demote,
             on_at_risk=on_at_risk,
-            **_in_memory(options),
+            **_in_memory(options, self._controls),
         )
-        self._controls = Controls(self._member)
 
     def promote(self, slot: int = 0, *, term: int | None = None, wait: bool = True) -> Grant:
         """See `coord.testing.Member.promote`."""
@@ -128,6 +128,6 @@ class SyncMember(sync.Member):
         self._started().run(self._controls.warn_at_risk())
 
 
-def _in_memory(options: Mapping[str, Any]) -> dict[str, Any]:
+def _in_memory(options: Mapping[str, Any], controls: Controls) -> dict[str, Any]:
     replaced = {"endpoints": [ENDPOINT], "tls": None, "token": None, "state_file": None}
-    return {"end_stuck_callbacks": False, **options, **replaced}
+    return {"end_stuck_callbacks": False, **options, **replaced, "_build": controls.build}

@@ -9,6 +9,7 @@ import coord
 from coord.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from coord.system import SystemClock
 from tests.support.client.fake_cluster import FakeCluster
+from tests.support.client.sessions import session_of
 from tests.support.waiting import until
 
 
@@ -336,8 +337,8 @@ async def test_a_session_that_was_ended_is_replaced() -> None:
 
 async def crash(member: coord.Member) -> None:
     """Stops the member without closing its session."""
-    assert member._runner is not None
-    await member._runner.close()
+    assert session_of(member).runner is not None
+    await session_of(member).runner.close()
 
 
 @pytest.mark.slow

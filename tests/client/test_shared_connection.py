@@ -10,6 +10,7 @@ import coord
 from coord.errors import CoordError, InvalidArgument, NotFound
 from coord.system import SystemRandomSource
 from tests.support.client.fake_cluster import FakeCluster
+from tests.support.client.sessions import session_of
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -108,7 +109,7 @@ def test_only_a_rejection_splits_the_shared_stream() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints)
             members = (await join_all(connection, stack)).values()
-            paths = [member._require_runner()._streams._paths for member in members]
+            paths = [session_of(member).require_runner()._streams._paths for member in members]
 
             async def end_streams(error: CoordError, expected: Container[int]) -> None:
                 for shared in {path.stream._shared for one in paths for path in one.all()}:
@@ -150,7 +151,7 @@ def test_a_slow_connection_queues_only_the_newest_heartbeats() -> None:
         async with FakeCluster(nodes=1) as cluster, AsyncExitStack() as stack:
             connection = coord.SharedConnection(endpoints=cluster.endpoints)
             await join_all(connection, stack)
-            (shared,) = connection._streams.values()
+            (shared,) = connection._shared._streams.values()
             write, unblocked = shared.stream._call.write, asyncio.Event()
 
             async def slow(request: object) -> None:

@@ -17,6 +17,7 @@ from coord.api.v1 import admin_pb2, failsafe_pb2, failsafe_pb2_grpc
 from coord.client.transport.failsafe_links import CHANNEL_OPTIONS
 from coord.daemon.local import LOOPBACK, LocalCluster, spawn
 from coord.errors import Unavailable
+from tests.support.client.sessions import session_of
 from tests.support.cluster.failsafe import SERVICE, admin, group, read_group, set_limit, until_ready
 from tools.harness.secure_cluster import SecureCluster
 from tools.polling import eventually
@@ -86,7 +87,7 @@ async def test_only_the_groups_successors_can_ask_or_promise(tmp_path):
             """A connection to b with that member's certificate, or without one."""
             own = ()
             if member is not None:
-                links = member._runner._failsafe._links
+                links = session_of(member).runner._failsafe._links
                 own = (links._key, ssl.DER_cert_to_PEM_cert(links._certificate).encode())
             trusted = ssl.DER_cert_to_PEM_cert(b.certificate).encode()
             credentials = grpc.ssl_channel_credentials(trusted, *own)
@@ -108,10 +109,12 @@ async def test_only_the_groups_successors_can_ask_or_promise(tmp_path):
         assert await ask(plain) == "UNAVAILABLE"
 
         # Another group's member that has taken over b's address.
-        peer = next(one for one in a._runner.tracker.failsafe.view.peers if one.member == "b")
+        peer = next(
+            one for one in session_of(a).runner.tracker.failsafe.view.peers if one.member == "b"
+        )
         moved = replace(peer, listener=replace(peer.listener, address=foreign.address))
         with pytest.raises(Unavailable, match=r"(?i)handshake"):
-            await a._runner._failsafe._links.ask(moved, request, 10_000)
+            await session_of(a).runner._failsafe._links.ask(moved, request, 10_000)
 
         c.simulate_partition(TIMEOUT_S * 1000)  # Or it would join again.
         removal = admin_pb2.RemoveMemberRequest(group="payments", member="c")
@@ -181,7 +184,7 @@ async def test_the_mode_is_turned_on_and_off_while_a_member_waits_for_its_port(t
             assert first.address == options["failsafe_address"]
 
             await set_limit(cluster, 0)
-            await eventually(lambda: member._runner.tracker.failsafe.view is None)
+            await eventually(lambda: session_of(member).runner.tracker.failsafe.view is None)
             await set_limit(cluster, 60)
             (second,) = (await until_ready(cluster, 1)).successors
             assert (second.incarnation, member.term()) == (first.incarnation, term)

@@ -14,6 +14,7 @@ import coord
 from coord.api.v1 import member_pb2
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import AlreadyExists, InvalidArgument, NotFound
+from tests.support.client.sessions import session_of
 from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
@@ -204,6 +205,6 @@ async def test_roles_that_lag_behind_a_new_slot_cause_no_error(cluster):
     async with asyncio.timeout(TIMEOUT_S):
         async with coord.Member("large", "a", endpoints=cluster.endpoints, capacity=1) as member:
             await eventually(member.terms)
-            member._runner.slots.follow_roles(member_pb2.Roles(slot_count=1))
+            session_of(member).runner.slots.follow_roles(member_pb2.Roles(slot_count=1))
             await member.step_down(max({38, 39} - member.terms().keys()))
-            assert member._runner.slots.reported == 40
+            assert session_of(member).runner.slots.reported == 40

@@ -10,6 +10,7 @@ import pytest
 
 import coord
 from coord.daemon.local import spawn
+from tests.support.client.sessions import session_of
 from tests.support.cluster.resizable import ResizableCluster
 from tools.polling import eventually
 
@@ -77,7 +78,7 @@ async def test_clients_follow_the_replacement_of_all_nodes(tmp_path):
         await cluster.until_voting("n2", "n3", "n4", "n5", "n6")
         await eventually(lambda: agent_knows("n2", "n3", "n4", "n5", "n6"))
         # A session learns of new nodes with its next heartbeat.
-        directories = members[0]._discover, shared._options["discover"]
+        directories = session_of(members[0])._connector.directory, shared._shared.directory
         new = {cluster.addresses[name][1] for name in ("n4", "n5", "n6")}
         await eventually(lambda: all(new.issubset(one.reachable) for one in directories))
         await cluster.make_leader("n4")

@@ -12,6 +12,7 @@ import coord
 from coord.api.v1 import admin_pb2, admin_pb2_grpc, discovery_pb2, discovery_pb2_grpc
 from coord.daemon.local import LocalCluster
 from tests.support.agent.group import AgentGroup
+from tests.support.client.sessions import session_of
 from tools.polling import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio(loop_scope="module")]
@@ -118,7 +119,7 @@ async def test_an_owner_that_has_failed_asks_for_no_drain(group, how, monkeypatc
     requests = []
     async with asyncio.timeout(TIMEOUT_S):
         first, second = await group.members()
-        monkeypatch.setattr(first._runner.handover, "_send", requests.append)
+        monkeypatch.setattr(session_of(first).runner.handover, "_send", requests.append)
         if how == "report":
             first.report("failed", "the disk is gone")
             await first.close()
@@ -155,7 +156,7 @@ async def closing_sessions(group):
         begun.set()
         await closed
 
-    first._withdrawal().close_sessions = close_sessions
+    session_of(first).runner.handover.withdrawal.close_sessions = close_sessions
     switchover = group.admin.Switchover(admin_pb2.SwitchoverRequest(group=group.name))
     group.stack.callback(switchover.cancel)
     slot = await group.slot("draining")

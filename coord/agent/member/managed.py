@@ -45,8 +45,8 @@ from coord.agent.supervisor.state import Phase
 from coord.agent.virtual_ip.keeper import AddressKeeper
 from coord.agent.virtual_ip.plan import AddressPlan
 from coord.client.lease.tracker import LeaseTracker
+from coord.client.member.options import Connector
 from coord.client.runtime.timers import DeadlineTimer, last_interruption
-from coord.client.shared_connection import SharedConnection
 from coord.core.replication import COMMITS_WAIT, ReplicationState
 from coord.interfaces import Clock, MemberMs
 from coord.system import timeouts
@@ -64,7 +64,7 @@ class ManagedMember:
         processes: GuardianClient,
         handoff: Handoff | None,
         *,
-        connection: SharedConnection,
+        connection: Connector,
         clock: Clock,
     ) -> None:
         """`handoff` is the previous agent's state, if any. `connection` is shared by all
@@ -124,6 +124,7 @@ class ManagedMember:
             apply=self._apply,
             clock=clock,
             failsafe=self._failsafe,
+            database=self._database,
             on_tracker=self._share_tracker,
             on_session=self._writer.set_session,
             on_update=self._on_update,

@@ -96,7 +96,7 @@ class DriverPoller:
         advice = "" if self._driver.problem in self._detail else self._driver.problem
         detail = "; ".join(filter(None, (self._detail, advice)))
         # First, so that a heartbeat never has a new server's health and the old one's diagnostics.
-        changed = self._session.member._set_diagnostics(self._diagnostics.current())
+        changed = self._session.member.set_diagnostics(self._diagnostics.current())
         self._session.member.report(
             "healthy" if healthy else "failed",
             detail,

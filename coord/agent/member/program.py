@@ -75,10 +75,6 @@ class ProgramRunner:
             on_skipped=self._check_skipped,
             driver_blocked=lambda: isinstance(driver, DatabaseDriver) and driver.is_blocked(),
         )
-        if isinstance(driver, DatabaseDriver):
-            session.prepare_move = driver.prepare_move
-            session.close_sessions = driver.close_sessions
-            session.disk = driver.disk
 
     @property
     def pid(self) -> int | None:

@@ -2,24 +2,27 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 from coord.agent.config.member import MemberConfig
+from coord.agent.databases.base import DatabaseDriver
 from coord.agent.drivers.base import RoleContext
 from coord.agent.failsafe import FailsafeState
-from coord.agent.health.dead_disk import DeadDiskRule
 from coord.agent.member.handoff import AgentHandoff
 from coord.agent.member.tasks import BackgroundTasks
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.supervisor.actions import AgentGrant, Apply
 from coord.agent.supervisor.machine import Supervisor
-from coord.client import aio, records
+from coord.api.v1 import member_pb2
+from coord.client import records
+from coord.client.failsafe.addresses import Addresses
 from coord.client.lease.handoff import HandoffTracker, SessionHandoff
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.member import drill
-from coord.client.shared_connection import SharedConnection
+from coord.client.member.options import Connector, SessionOptions
+from coord.client.member.session import MemberSession
 from coord.core.replication import shorten
 from coord.errors import (
     CoordError,
@@ -55,7 +58,7 @@ class GroupSession:
     def __init__(
         self,
         settings: MemberConfig,
-        connection: SharedConnection,
+        connection: Connector,
         processes: GuardianClient,
         inherited: AgentHandoff | None,
         until_ms: MemberMs,
@@ -64,6 +67,7 @@ class GroupSession:
         apply: Apply,
         clock: Clock,
         failsafe: FailsafeState,
+        database: DatabaseDriver | None,
         on_tracker: Callable[[LeaseTracker], None],
         on_session: Callable[[SessionHandoff | None], None],
         on_update: Callable[[], None],
@@ -80,6 +84,7 @@ class GroupSession:
         self._apply = apply
         self._now = clock.member_ms
         self._failsafe = failsafe
+        self._database = database
         self._on_tracker = on_tracker
         self._on_session = on_session
         self._on_update = on_update
@@ -92,10 +97,6 @@ class GroupSession:
         """Set once the supervisor knows the group's primary."""
         self._tasks = BackgroundTasks()
         self.join_error = ""
-        self.prepare_move: Callable[[], Awaitable[None]] | None = None
-        self.close_sessions: Callable[[], Awaitable[None]] | None = None
-        """A database's steps before and after routers drain. Set them before `join`."""
-        self.disk: DeadDiskRule | None = None
         self.member = self._new_member(inherited, until_ms)
 
     async def join(
@@ -110,9 +111,7 @@ class GroupSession:
         began_ms, logged_level = self._now(), logging.NOTSET
         while not stop.is_set():
             before_attempt()
-            self.member._prepare_move = self.prepare_move
-            self.member._close_sessions = self.close_sessions
-            joining = asyncio.create_task(self.member.__aenter__())
+            joining = asyncio.create_task(self.member.start())
             await asyncio.wait({joining, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if not joining.done():
                 joining.cancel()
@@ -144,8 +143,8 @@ class GroupSession:
 
     def listen(self) -> None:
         """Starts to handle updates and drills. Call after joining."""
-        self.member.set_update_callback(self._handle_update)
-        self.member.set_drill_handler(self._run_drill)
+        runner = self.member.require_runner()
+        runner.on_update, runner.perform_drill = self._handle_update, self._run_drill
 
     async def await_roles(self) -> None:
         """The roles arrive just after a new session. A program that started before them would be
@@ -157,10 +156,10 @@ class GroupSession:
 
     async def drain_routers(self) -> None:
         """The first step of leaving, before the program is stopped."""
-        await self.member._require_runner().handover.before_leaving()
+        await self.member.require_runner().handover.before_leaving()
 
     async def leave(self) -> None:
-        await self.member.__aexit__(None, None, None)
+        await self.member.close()
 
     def step_down(self, slot: int) -> None:
         async def step_down() -> None:
@@ -227,14 +226,14 @@ class GroupSession:
         primary, other = self.primary(), self._other_primary()
         self._failsafe.primary = primary
         name, term = (other.member, other.term) if other else ("", 0)
-        runner = self.member._runner
+        runner = self.member.runner
         any_vacant = runner is not None and len(runner.owners) < runner.listed_slots
         self._apply(self._supervisor.follow(now, name, term, any_vacant))
         awaits_grant = self._accepted is None and (primary != other or self.member.terms())
         if self._tracker.notices.paused is not None and not awaits_grant:
             self._informed.set()
 
-    def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> aio.Member:
+    def _new_member(self, inherited: AgentHandoff | None, until_ms: MemberMs) -> MemberSession:
         saved = inherited.session if inherited else None
         tracker = self._tracker = HandoffTracker(self._on_session, saved, until_ms)
         tracker.add_stop_margin(self._supervisor.deadlines.stop_margin_ms)
@@ -242,26 +241,31 @@ class GroupSession:
         if inherited and inherited.session.failsafe and inherited.failsafe is not None:
             self._failsafe.restore(inherited.failsafe, inherited.session.failsafe.view)
         self._on_tracker(tracker)
-        settings, identity = self._settings, self._settings.member
-        return self._connection.member(
-            identity.group,
-            identity.id,
+        settings, identity, database = self._settings, self._settings.member, self._database
+        request = member_pb2.Open(
+            group=identity.group,
+            member=identity.id,
             address=identity.address,
             zone=identity.zone,
             region=identity.region,
             priority=identity.priority,
             nofailover=identity.nofailover,
             drillable=identity.drillable,
-            failsafe_address=identity.failsafe_address,
-            failsafe_listen=identity.failsafe_listen,
             capacity=1,  # One program serves one slot; more slots are for more members.
+        )
+        options = SessionOptions(
             on_promote=self._on_promote,
             on_demote=self._on_demote,
+            stop_margin_ms=0,  # The supervisor times the stop.
             witness=str(settings.socket),
             state_file=settings.state / SESSION_FILE,
             open_timeout_ms=JOIN_TIMEOUT_MS,
-            _tracker=tracker,
+            failsafe=Addresses(identity.failsafe_address, identity.failsafe_listen),
+            tracker=tracker,
+            prepare_move=database.prepare_move if database else None,
+            close_sessions=database.close_sessions if database else None,
         )
+        return MemberSession(request, self._connection, options)
 
     def _on_promote(self, granted: records.Grant) -> None:
         grant, own = AgentGrant(granted.slot, granted.term), self._accepted
@@ -285,9 +289,10 @@ class GroupSession:
             return
         self._stopped.clear()
         self._apply(self._supervisor.demoted(self._now(), grant))
-        while self.disk is not None and not self._stopped.is_set():
+        disk = self._database.disk if self._database else None
+        while disk is not None and not self._stopped.is_set():
             await wait_at_most(self._stopped, KILL_S)
-            if self.disk.dead and not self._stopped.is_set():
+            if disk.dead and not self._stopped.is_set():
                 self._let_lease_expire()
         await self._stopped.wait()
 
@@ -296,7 +301,7 @@ class GroupSession:
         all processes when the lease ends, and none runs again after that."""
         if self.member.lease_left_ms():
             log.error("the server has not exited, and its disk is dead: letting the lease expire")
-            self.member.simulate_partition(2 * self.member.lease_ms)
+            self.member.require_runner().simulate_partition(2 * self.member.lease_ms)
 
     def _handle_update(self) -> None:
         """Handles a message from the coordinator, or promises that extend the lease."""
@@ -329,7 +334,7 @@ class GroupSession:
             (settings.state / SESSION_FILE).unlink(missing_ok=True)
         elif kind == "freeze" and settings.shared:
             log.warning("drill %s: %s is cut off for %d ms", drill_id, settings.name, duration_ms)
-            self.member.simulate_partition(duration_ms)
+            self.member.require_runner().simulate_partition(duration_ms)
             return
         # A drill must cause a real failover, so no agent may take over.
         self._processes.set_handoff(None)

@@ -23,7 +23,8 @@ class StandbyWithdrawal:
     ) -> None:
         """Calls `restart`, unless the program ends first or `wanted` becomes false. Callers repeat
         their request, so one that arrives during the wait is dropped."""
-        process, withdrawal = self._program.process, self._session.member._withdrawal()
+        process, runner = self._program.process, self._session.member.runner
+        withdrawal = runner.handover.withdrawal if runner else None
         serves = self._supervisor.phase == Phase.READY and self._supervisor.active_grant is None
         if not serves or withdrawal is None or not withdrawal.may_begin():
             restart()

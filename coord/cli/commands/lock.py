@@ -109,7 +109,8 @@ def lock(
     """
     if sys.platform != "linux":
         raise click.UsageError("coordctl lock needs Linux to stop the command in time.")
-    from coord.agent.lock import Exited, LockedCommand, LockRequest, Lost, NotAcquired, Outcome
+    from coord.agent.lock import CommandRequest, Exited, LockedCommand, Lost, NotAcquired, Outcome
+    from coord.client.member.options import Connector
     from coord.core.locks import MIN_HOLD_MAX_MS
     from coord.core.spec import LEASE_MIN_MS
 
@@ -129,8 +130,9 @@ def lock(
         if sys.stderr and sys.stderr.isatty():
             click.echo(f"Waiting for '{group}', which is held by {holders[0]}.", err=True)
     endpoints, tls, token = resolve_for_sdk(settings)
+    nodes = NodeDirectory.of(endpoints, not no_discover, str(cluster))
     timeout_ms = settings.timeout or DEFAULT_TIMEOUT_MS
-    request = LockRequest(
+    request = CommandRequest(
         group=group,
         slots=slots,
         command=command,
@@ -143,9 +145,7 @@ def lock(
         join_timeout_ms=timeout_ms,
         stop_timeout_ms=stop_timeout,
         endpoints=endpoints,
-        tls=tls,
-        token=token,
-        discover=NodeDirectory.of(endpoints, not no_discover, str(cluster)),
+        connector=Connector(endpoints, tls, token, nodes),
     )
 
     async def run() -> Outcome:

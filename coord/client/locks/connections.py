@@ -4,17 +4,16 @@ import asyncio
 import contextvars
 import os
 from asyncio.tasks import create_task
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent import futures
 from contextlib import contextmanager
 from dataclasses import dataclass
 
 from coord.api.v1 import discovery_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
-from coord.client.aio import Member
 from coord.client.runtime import fork
 from coord.client.runtime.loop_thread import shared_loop
-from coord.client.shared_connection import SharedConnection
+from coord.client.shared_connection import Multiplexer
 from coord.client.transport.binding import ClusterBinding
 from coord.client.transport.channel import Tls, Token
 from coord.client.transport.refusals import call_past_refusals
@@ -44,7 +43,7 @@ class Target:
     host_clock: str
 
 
-class KeptConnection(SharedConnection):
+class KeptConnection(Multiplexer):
     """Stays open without members, until `close`."""
 
     _is_kept = True
@@ -59,15 +58,15 @@ class KeptConnection(SharedConnection):
             host_clock=target.host_clock,
         )
         self.target = target
-        self.cluster: ClusterBinding = self._options["discover"].cluster
+        self.cluster: ClusterBinding = self.directory.cluster
         self.remembered = self.cluster
         """What the process knows of the cluster at these endpoints. It outlives the connection."""
         self.users = 0
         self.reusable = True
         self.idle_timer: asyncio.TimerHandle | None = None
 
-    def _attach(self, member: Member) -> StreamFactory:
-        pool = super()._attach(member)
+    def connect(self, send_heartbeat: Callable[[], None]) -> StreamFactory:
+        pool = super().connect(send_heartbeat)
         assert self._pool is not None
         # Otherwise each use would have to find out for itself that a node has failed.
         pool.endpoints = self._pool.endpoints

@@ -17,7 +17,6 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 
-from coord.client.aio import Member
 from coord.client.callbacks import node_waits
 from coord.client.callbacks.calls import current_call
 from coord.client.callbacks.processes import Process, kill_trees
@@ -28,7 +27,9 @@ from coord.client.locks import deadlocks
 from coord.client.locks.connections import KeptConnection, Target, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.jobs import AwaitedJobs
-from coord.client.locks.opening import note_acquired, request_lock
+from coord.client.locks.opening import note_acquired, open_for_lock
+from coord.client.member.options import SessionOptions
+from coord.client.member.session import MemberSession
 from coord.client.records import Grant
 from coord.client.runtime.loop_thread import shared_loop
 from coord.client.runtime.timers import DeadlineTimer
@@ -108,7 +109,7 @@ class LockUse:
         self._tracker: LeaseTracker
         """The member's. It is set with the grant."""
         self._task: asyncio.Task[None] | None = None
-        self._member: Member | None = None
+        self._member: MemberSession | None = None
         self._grant: Grant | None = None
         self._session: bytes | None = None
         self._has_term_ended = False
@@ -246,7 +247,7 @@ class LockUse:
 
     def _time_out(self) -> None:
         if self._grant is None and (member := self._member) is not None:
-            owners = member._require_runner().owners.values() if member.lease_left_ms() else None
+            owners = member.require_runner().owners.values() if member.lease_left_ms() else None
             holders = [owner.member for owner in owners or ()]
             if owners is None or member.member in holders:
                 self._give_up(self._silence_error())
@@ -271,14 +272,6 @@ class LockUse:
         request, own = self.request, self.request.connection
         with nullcontext(own) if own else connections.borrow(request.target) as connection:
             member = self._member = self._new_member(connection)
-            waits = request.timeout_ms != 0 and not request.nested
-            request_lock(
-                member,
-                wait=waits,
-                create=request.create,
-                min_hold_ms=request.min_hold_ms,
-                lease_ms=request.lease_ms,
-            )
             try:
                 self._grant = await self._acquire(member, connection)
                 self._hold(member)
@@ -297,33 +290,38 @@ class LockUse:
                 for timer in (self._lease_timer, self._overdue_timer):
                     if timer is not None:
                         timer.cancel()
-                if (runner := member._runner) is not None:
+                if (runner := member.runner) is not None:
                     runner.callbacks.on_demote = runner.on_term_ended = None
-                closing = member._begin_closing()  # Unlike `Member.close`, it can be cancelled.
+                closing = member.begin_closing()  # Unlike `close`, it can be cancelled.
                 self._closing.set()
                 await closing
 
-    def _new_member(self, connection: KeptConnection) -> Member:
-        member = connection.member(
-            self.request.group,
+    def _new_member(self, connection: KeptConnection) -> MemberSession:
+        """It has no witness, which would remember every use for as long as the process lives."""
+        request = self.request
+        opening = open_for_lock(
+            request.group,
             new_member_id(),
-            capacity=1,
-            open_timeout_ms=self.request.open_timeout_ms,
-            end_stuck_callbacks=self.request.end_stuck_callbacks,
+            wait=request.timeout_ms != 0 and not request.nested,
+            create=request.create,
+            min_hold_ms=request.min_hold_ms,
+            lease_ms=request.lease_ms,
         )
-        member._witness = ""  # It would remember every use for as long as the process lives.
-        return member
+        options = SessionOptions(
+            open_timeout_ms=request.open_timeout_ms, end_stuck_callbacks=request.end_stuck_callbacks
+        )
+        return MemberSession(opening, connection, options)
 
     # Acquiring.
 
-    async def _acquire(self, member: Member, connection: KeptConnection) -> Grant:
+    async def _acquire(self, member: MemberSession, connection: KeptConnection) -> Grant:
         request, began_s = self.request, self._loop.time()
 
         def left_ms(timeout_ms: int) -> int:
             return max(0, timeout_ms - int((self._loop.time() - began_s) * 1000))
 
         await self._join(member)
-        runner, holders = member._require_runner(), []
+        runner, holders = member.require_runner(), []
         runner.on_slow_close = self._release_in_background
         until, enclosing = runner.changes.until, enclosing_holders()
 
@@ -365,7 +363,7 @@ class LockUse:
             raise self._silence_error()
         raise self._timeout_error(holders[0] if holders else "")
 
-    async def _join(self, member: Member) -> None:
+    async def _join(self, member: MemberSession) -> None:
         try:
             await member.start()
         except NotFound:
@@ -413,10 +411,10 @@ class LockUse:
 
     # Holding.
 
-    def _hold(self, member: Member) -> None:
-        runner = member._require_runner()
+    def _hold(self, member: MemberSession) -> None:
+        runner = member.require_runner()
         self._tracker, self._session = runner.tracker, runner.tracker.session
-        note_acquired(member)
+        note_acquired(member.request)
         runner.callbacks.on_demote, runner.on_term_ended = self._on_demote, self._on_term_ended
         runner.suspension.follow()
 
@@ -451,7 +449,7 @@ class LockUse:
     def _watch_lease(self, why: str) -> None:
         """In a switchover, the block has the release timeout, but only until the stop margin."""
         assert self._member is not None
-        runner = self._member._require_runner()
+        runner = self._member.require_runner()
         at_ms = runner.stop_at_ms(runner.suspension.margin_ms())
         if runner.clock.member_ms() >= at_ms:
             self._ask_to_stop(why, urgent=True)
@@ -494,7 +492,7 @@ class LockUse:
         running = [item for item in scope.running() if item.started not in waiting]
         self._has_waited_long = waited_ms >= self._tracker.release_timeout_ms
         names = ", ".join(map(str, running[:5]))
-        is_overdue = self._member and self._tracker.is_overdue(self._member._clock.member_ms())
+        is_overdue = self._member and self._tracker.is_overdue(self._member.clock.member_ms())
         gives_up = is_overdue and not self.request.end_stuck_callbacks
         if not running or self._is_deadlocked() or gives_up or self._leaving.is_set():
             if running:

@@ -1,5 +1,6 @@
 """Runs one member. Start with `runner`, which connects the lease rules to all the rest.
 
+- `session` creates a runner at each start, from its `options`. All kinds of member are built on it.
 - Sessions: `joining` opens them, with the request in `registration`, and waits for a `predecessor`
   that still holds the id. `connection` says why there is none.
 - Work: `work` is `run_while_primary`, and `hangs` its timeout. `slots` notices those that the group

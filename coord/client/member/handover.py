@@ -32,7 +32,9 @@ class Handover:
         changes: ChangeSignal,
         send: Callable[[member_pb2.SessionRequest], None],
         withdrawal: Withdrawal,
+        prepare_move: Callable[[], Awaitable[None]] | None,
     ) -> None:
+        """`prepare_move` shortens the stop. It is cancelled if the nodes wait for it no longer."""
         self.withdrawal = withdrawal
         self._tracker = tracker
         self._clock = clock
@@ -40,8 +42,7 @@ class Handover:
         self._send = send
         self.drain_timeout_ms = 0
         """As the roles last said. 0: the group has no routers."""
-        self.prepare: Callable[[], Awaitable[None]] | None = None
-        """Shortens the stop that follows. Cancelled if the nodes do not wait for it any longer."""
+        self._prepare_move = prepare_move
         self._preparing: asyncio.Task[None] | None = None
         self._prepare_limit = (0, 0)
         """The term in which the nodes last waited for a preparation, and their limit in ms."""
@@ -77,8 +78,8 @@ class Handover:
             self._preparing = None
 
     async def _prepare(self, session: bytes, term: int) -> None:
-        if self.prepare is not None:
-            await self.prepare()
+        if self._prepare_move is not None:
+            await self._prepare_move()
         answer = member_pb2.Handover(session_id=session, term=term, prepared=True)
         while self._tracker.session == session:
             self._send(member_pb2.SessionRequest(handover=answer))

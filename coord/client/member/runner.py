@@ -16,8 +16,7 @@ from typing import assert_never
 from coord.api.v1 import member_pb2
 from coord.client.callbacks import exiting
 from coord.client.callbacks.overdue import OverdueCheck
-from coord.client.callbacks.sequencer import Callback, Callbacks
-from coord.client.failsafe.addresses import Addresses
+from coord.client.callbacks.sequencer import Callbacks
 from coord.client.failsafe.messages import report_to_proto, view_from_proto
 from coord.client.failsafe.tracker import AskPromise, SendFailsafeReport
 from coord.client.interruptions.blocked_loop import ThreadRenewer
@@ -37,6 +36,7 @@ from coord.client.lease.actions import (
 )
 from coord.client.lease.handoff import HandoffTracker
 from coord.client.lease.ownership import Ownership
+from coord.client.lease.promotions import UNCONFIRMED_MAX
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.member import drill, suspension
 from coord.client.member.backoff import PromotionBackoff
@@ -46,6 +46,7 @@ from coord.client.member.failsafe_runner import FailsafeRunner
 from coord.client.member.handover import Handover
 from coord.client.member.joining import Joiner, closed_error
 from coord.client.member.losses import LossReporter
+from coord.client.member.options import SessionOptions
 from coord.client.member.registration import Registration
 from coord.client.member.releases import ReleaseSender
 from coord.client.member.serving import ServingReporter
@@ -73,28 +74,20 @@ class SessionRunner:
         open_request: member_pb2.Open,
         registration: Registration,
         pool: StreamFactory,
-        *,
-        on_promote: Callback | None,
-        on_demote: Callback | None,
-        on_at_risk: Callback | None,
-        awaits_at_risk: bool,
-        stop_margin_ms: int | None,
-        tracker: LeaseTracker,
-        end_stuck_callbacks: bool,
-        track_work: bool,
-        failsafe: Addresses,
+        options: SessionOptions,
     ) -> None:
         self._open_request = open_request
         self._name = f"{open_request.group}/{open_request.member}"
         self._registration = registration
         self._pool = pool
-        self.tracker = tracker
+        self._open_timeout_ms = options.open_timeout_ms
+        tracker = self.tracker = options.tracker or LeaseTracker(UNCONFIRMED_MAX)
         self.ownership = Ownership(tracker, pool.clock)
         self.changes = ChangeSignal()
         """Notified when the session, the lease or the state of a slot may have changed."""
         # The agent's guardian ends work that does not stop.
         under_agent = isinstance(tracker, HandoffTracker)
-        self._end_stuck = end_stuck_callbacks and not under_agent
+        self._end_stuck = options.end_stuck_callbacks and not under_agent
         self.serving = ServingReporter(tracker, pool.clock, self._run_actions)
         group, member = open_request.group, open_request.member
         self._stalls = StallMonitor(
@@ -110,9 +103,9 @@ class SessionRunner:
         """The session of the latest promotion, which may have ended."""
         self._lateness = lateness_meter(pool.clock)
         self.callbacks: Callbacks = Callbacks(
-            on_promote,
-            on_demote,
-            on_at_risk,
+            options.on_promote,
+            options.on_demote,
+            options.on_at_risk,
             overdue=OverdueCheck(
                 self.ownership,
                 self._now,
@@ -124,16 +117,16 @@ class SessionRunner:
                     self._promoted_session, grant.slot, grant.term, reason
                 ),
             ),
-            track=track_work and not under_agent,
+            track=options.track_work and not under_agent,
             on_ready=self._ready,
             on_failed=self._work_failed,
             on_stopped=self._stopped,
             margin_ms=lambda: self.suspension.margin_ms(),
-            awaits_at_risk=awaits_at_risk,
+            awaits_at_risk=options.awaits_at_risk,
         )
         self.stop_at_ms = self._stalls.stop_at_ms
         self.suspension = suspension.Suspension(
-            wanted_margin_ms=stop_margin_ms,
+            wanted_margin_ms=options.stop_margin_ms,
             tracker=tracker,
             ownership=self.ownership,
             callbacks=self.callbacks,
@@ -143,7 +136,7 @@ class SessionRunner:
             resume=self._resume,
             fail=self.fail_slot,
         )
-        if on_demote is not None and stop_margin_ms != 0:
+        if options.on_demote is not None and options.stop_margin_ms != 0:
             tracker.add_stop_margin(self.suspension.margin_ms)
         self._streams: HedgedStreams = HedgedStreams(
             pool,
@@ -153,8 +146,7 @@ class SessionRunner:
             on_hedge=lambda: self._run_actions(tracker.hedge(self._now())),
             lease=tracker.lease,
         )
-        awaits_start = on_promote is not None
-        tracker.attach(pool.clock.node_ms, awaits_start=awaits_start)
+        tracker.attach(pool.clock.node_ms, awaits_start=options.on_promote is not None)
         self.monitor = ConnectionMonitor(self._name, tracker, pool, lambda: self.leaving)
         self._background: list[asyncio.Task[None]] = []
         self._joiner: Joiner = Joiner(
@@ -170,10 +162,14 @@ class SessionRunner:
         )
         self.slots = SlotCount(open_request.group, pool, self.changes)
         self._releases = ReleaseSender(self._streams, pool.clock, self.changes, self.tracker)
-        withdrawal = Withdrawal(tracker, pool, self.changes, lambda: self._streams.endpoint)
-        self.handover = Handover(tracker, pool.clock, self.changes, self._streams.send, withdrawal)
+        withdrawal = Withdrawal(
+            tracker, pool, self.changes, lambda: self._streams.endpoint, options.close_sessions
+        )
+        self.handover = Handover(
+            tracker, pool.clock, self.changes, self._streams.send, withdrawal, options.prepare_move
+        )
         self._failsafe = FailsafeRunner(
-            group, member, failsafe, tracker, registration, pool, self._run_actions
+            group, member, options.failsafe, tracker, registration, pool, self._run_actions
         )
         self._report = member_pb2.Beat()
         self.diagnostics = DiagnosticsSender()
@@ -235,10 +231,10 @@ class SessionRunner:
 
     # Lifecycle.
 
-    async def open(self, timeout_ms: int) -> None:
+    async def open(self) -> None:
         """Waits until a session is open. Raises Rejected if the coordinator refuses it, and
-        Unavailable if no node answers for `timeout_ms`."""
-        await self._pool.load_credentials(timeout_ms)
+        Unavailable if no node answers for `open_timeout_ms`."""
+        await self._pool.load_credentials(self._open_timeout_ms)
         if self.leaving:
             raise closed_error(self._name)
         if isinstance(self.tracker, HandoffTracker):
@@ -246,17 +242,17 @@ class SessionRunner:
             self._failsafe.follow_roles()
         # The agent repeats refused joins itself.
         under_agent = isinstance(self.tracker, HandoffTracker)
-        await self._joiner.join(timeout_ms, await_predecessor=not under_agent)
+        await self._joiner.join(self._open_timeout_ms, await_predecessor=not under_agent)
 
-    async def open_in_background(self, timeout_ms: int, *, read_credentials: bool) -> None:
+    async def open_in_background(self, *, read_credentials: bool) -> None:
         """Requests a session until one opens. With `read_credentials`, it first reads them, and
         raises if that fails."""
         if read_credentials:
-            await self._pool.load_credentials(timeout_ms)
+            await self._pool.load_credentials(self._open_timeout_ms)
         if self.leaving:
             raise closed_error(self._name)
         self._background = [
-            create_task(self._joiner.join_in_background(timeout_ms)),
+            create_task(self._joiner.join_in_background(self._open_timeout_ms)),
             create_task(self.monitor.log_losses()),
         ]
 

@@ -47,6 +47,7 @@ class Withdrawal:
         pool: StreamFactory,
         changes: ChangeSignal,
         endpoint: Callable[[], str | None],
+        close_sessions: Callable[[], Awaitable[None]] | None,
     ) -> None:
         """`endpoint` returns the node that the member uses, if any."""
         self._tracker = tracker
@@ -56,7 +57,7 @@ class Withdrawal:
         self._endpoint = endpoint
         self.request_timeout_ms = 0
         """As the roles last said. 0: the group has no routers."""
-        self.close_sessions: Callable[[], Awaitable[None]] | None = None
+        self.close_sessions = close_sessions
         """Closes a database's sessions as their transactions end."""
         self._request = member_pb2.WithdrawRequest()
         self._answer = member_pb2.WithdrawResponse()

@@ -1,5 +1,5 @@
 """One stream between a member and a node: its interface, the gRPC call behind it, and the factory
-that opens it. `SharedConnection`, `coord.testing` and the simulator bring their own streams."""
+that opens it. `Multiplexer`, `coord.testing` and the simulator bring their own streams."""
 
 import asyncio
 from asyncio.tasks import create_task

@@ -16,7 +16,7 @@ from coord.agent.member.managed import ManagedMember
 from coord.agent.process.exit_status import ExitStatus
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Check, CheckKind, Hooks, Identity, Program
-from coord.client.shared_connection import SharedConnection
+from coord.client.shared_connection import Multiplexer
 from coord.system import SystemClock
 from tools.polling import eventually
 
@@ -72,7 +72,7 @@ async def running(cluster, folder, driver, clock):
         run=start_process,
         stop=lambda one: one.ended.set_result(ExitStatus("stopped")),
     )
-    connection, stop = SharedConnection(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
+    connection, stop = Multiplexer(endpoints=cluster.endpoints, clock=clock), asyncio.Event()
     agent = ManagedMember(settings, driver, processes, None, connection=connection, clock=clock)
     task = asyncio.create_task(agent.run(stop))
     try:

@@ -17,6 +17,7 @@ import coord
 import coord.testing
 from coord.errors import InvalidArgument
 from tests.support.client.fake_cluster import TIMEOUT_S, FakeCluster
+from tests.support.client.sessions import session_of
 from tests.support.waiting import until
 from tools.polling import wait_for
 
@@ -323,7 +324,7 @@ async def test_close_waits_for_the_release_timeout_that_the_group_has_now(job, m
     async with working(lambda _: to_thread(job)) as (cluster, member):
         cluster.release_timeout_ms = 1000 * TIMEOUT_S
         cluster.grant()
-        await until(lambda: job.file.exists() and member._runner.release_timeout_ms > 1)
+        await until(lambda: job.file.exists() and session_of(member).runner.release_timeout_ms > 1)
         closing = asyncio.create_task(member.close())
         beats = cluster.count("beats")
         await until(lambda: cluster.count("beats") > beats + 3)
@@ -343,7 +344,7 @@ def test_a_node_reports_the_release_timeout_and_its_changes():
         coord.sync.Member("payments", "a", endpoints=cluster.endpoints) as member,
     ):
         member.until_primary()
-        runner = member._member._runner
+        runner = session_of(member).runner
         assert runner.release_timeout_ms == 45_000
         coordctl = [sys.prefix + "/bin/coordctl", "--endpoints", ",".join(cluster.endpoints)]
         subprocess.run([*coordctl, "group", "set", "payments", "--release-timeout=2s"], check=True)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 def use(cluster, **options):
     with coord.sync.lock("payments", endpoints=cluster.endpoints, **options) as grant:
-        assert grant._use._member._open_request.random_request_id
+        assert grant._use._member.request.random_request_id
         return grant.term
 
 

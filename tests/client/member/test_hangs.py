@@ -12,6 +12,7 @@ import coord
 import coord.testing
 from coord.client.member import hangs, runner
 from coord.errors import InvalidArgument
+from tests.support.client.sessions import session_of
 from tools.polling import eventually, wait_for
 
 
@@ -116,7 +117,9 @@ async def test_work_goes_on_while_the_group_is_paused(caplog, monkeypatch):
     async with running(lambda grant: wait_for_ever()) as member:
         with monkeypatch.context() as paused:
             always = property(lambda _: True, lambda *_: None)
-            paused.setattr(type(member._runner.tracker.notices), "paused", always, raising=False)
+            paused.setattr(
+                type(session_of(member).runner.tracker.notices), "paused", always, raising=False
+            )
             await member.promote()
             await eventually(lambda: "while the group is paused" in caplog.text)
             assert member.is_primary()

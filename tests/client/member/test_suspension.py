@@ -9,6 +9,7 @@ import pytest
 import coord
 from coord.errors import InvalidArgument
 from tests.support.client.fake_cluster import FakeCluster
+from tests.support.client.sessions import session_of
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -87,7 +88,7 @@ async def test_no_slot_resumes_once_an_earlier_resumption_has_used_up_the_renewa
             while member.lease_left_ms() > MARGIN_MS:
                 time.sleep(0.01)
 
-        member._runner.callbacks.on_promote = block_until_the_margin
+        session_of(member).runner.callbacks.on_promote = block_until_the_margin
         await service.cut_off_until(lambda: len(service.left_ms) == 2)
         await until(lambda: resumed)
         assert len(resumed) == 1

@@ -42,8 +42,8 @@ async def test_the_wait_ends(answer, lease_ms, end_ms, warning, monkeypatch, cap
     tracker.opened(0, b"session", lease_ms=lease_ms, heartbeat_ms=1000, drift_ppm=0)
     clock = SimpleNamespace(member_ms=lambda: now_ms)
     pool = SimpleNamespace(clock=clock, call=call, makes_calls=True, endpoints=["node"])
-    withdrawal = Withdrawal(tracker, pool, ChangeSignal(), lambda: "node")
-    withdrawal.request_timeout_ms, withdrawal.close_sessions = 10_000, asyncio.Event().wait
+    withdrawal = Withdrawal(tracker, pool, ChangeSignal(), lambda: "node", asyncio.Event().wait)
+    withdrawal.request_timeout_ms = 10_000
     waiting = asyncio.create_task(withdrawal.run(lambda: True))
     try:
         while now_ms < end_ms:

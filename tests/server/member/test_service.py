@@ -7,8 +7,9 @@ import grpc
 import pytest
 
 from coord.api.v1 import member_pb2, member_pb2_grpc, types_pb2
-from coord.client.aio import Member
 from coord.client.lease.handoff import HandoffTracker
+from coord.client.member.options import Connector, SessionOptions
+from coord.client.member.session import MemberSession
 from coord.core.commands import Renew
 from coord.errors import AlreadyExists
 from coord.server.admin.switchover import run_switchover
@@ -101,8 +102,10 @@ async def test_the_refusal_of_a_duplicate_id_brings_the_lease_to_the_sdk(serving
         await env.connect().join("payments", "gateway-1")
         # With this tracker, as under an agent, the first refusal is raised.
         endpoint, tracker = f"127.0.0.1:{env.server.port}", HandoffTracker(lambda state: None)
+        request = member_pb2.Open(group="payments", member="gateway-1")
+        options = SessionOptions(open_timeout_ms=30_000, stop_margin_ms=0, tracker=tracker)
         with pytest.raises(AlreadyExists) as refused:
-            await Member("payments", "gateway-1", endpoints=endpoint, _tracker=tracker).start()
+            await MemberSession(request, Connector(endpoint), options).start()
         assert refused.value.facts["lease_ms"] == "1200"
 
 

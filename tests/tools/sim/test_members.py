@@ -14,7 +14,7 @@ def test_a_member_that_missed_the_first_reply_gets_its_roles_with_the_second() -
     sim = scenario.sim
     (member,) = sim.members
     # Its first contact, which asks the nodes for their cluster, has to succeed.
-    while member._member is None or not member._member._discover.cluster.identity:
+    while member._member is None or not member._member._connector.directory.cluster.identity:
         sim.world.run_until(sim.world.now_us + MS // 10)
     for node in sim.nodes:
         sim.network.block(node.name, member.host)

@@ -14,7 +14,7 @@ from coord.agent.member.managed import ManagedMember
 from coord.agent.process.deadline import POLL_MAX_MS
 from coord.agent.process.guardian_client import GuardianClient
 from coord.agent.settings import Hooks, Identity, Program, Run, StopMode
-from coord.client.shared_connection import SharedConnection
+from coord.client.member.options import Connector
 from tools.sim.cluster.guardian import SimGuardian
 from tools.sim.cluster.member import HEALTH, SimMember
 from tools.sim.cluster.programs import DEMOTE, KILL_MAX_S, PROGRAM, PROMOTE, Programs
@@ -159,7 +159,7 @@ class SimAgent(SimMember):
         guardian.set_exit_report({"ward": {"secret": monitored.secret}})
         driver = _ReportingDriver(settings.program, settings.hooks, guardian)
         driver.member = self
-        connection = cast(SharedConnection, self)  # The agent only calls `member`.
+        connection = cast(Connector, self)  # See `bindings._agent_session`.
         agent = ManagedMember(
             settings, driver, guardian, handoff, connection=connection, clock=self.clock
         )

@@ -17,11 +17,10 @@ from coord.agent.member import handoff, managed, polling, program, tasks
 from coord.agent.member import session as agent_session
 from coord.agent.process import deadline, guardian_client, jobs, procfs
 from coord.agent.witness import monitor, registry
-from coord.client import aio
 from coord.client.callbacks import calls, exit_time, overdue, sequencer
 from coord.client.interruptions import pauses as client_pauses
 from coord.client.interruptions import stalls
-from coord.client.member import failsafe_runner, joining, releases, runner, work
+from coord.client.member import failsafe_runner, joining, releases, runner, session, work
 from coord.client.member.registration import Registration
 from coord.client.runtime import timers
 from coord.client.transport import endpoints, hedging, pool, survey
@@ -91,6 +90,12 @@ class SimRegistration(Registration):
             current().kernel.write(TOKEN, text)
 
 
+def _agent_session(request: Any, host: Any, options: Any) -> session.MemberSession:
+    """A `SimAgent` passes itself in place of the agent's connector."""
+    built: session.MemberSession = host.session(request, options)
+    return built
+
+
 async def _register(socket: str, group: str, member: str) -> str:
     caller = current()
     if caller.kernel.witness is None:
@@ -136,8 +141,9 @@ _ASYNCIO = SimpleNamespace(**vars(asyncio) | {"open_connection": _open_connectio
 def bind_to_simulator(time_scale: float) -> Iterator[None]:
     patches = Patches()
     try:
-        patches.replace(aio, "Registration", SimRegistration)
-        patches.replace(aio, "register", _register)
+        patches.replace(session, "Registration", SimRegistration)
+        patches.replace(session, "register", _register)
+        patches.replace(agent_session, "MemberSession", _agent_session)
         patches.replace(overdue, "watchdog", SimWatchdog())
         patches.replace(overdue, "end_process", end_process)
         patches.replace(overdue, "hurry", lambda: None)

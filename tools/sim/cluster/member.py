@@ -1,15 +1,19 @@
 """A member: the real SDK in a simulated process that can crash, freeze and be partitioned."""
 
 import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Any, Protocol
+from dataclasses import replace
+from typing import Protocol
 
+from coord.api.v1.member_pb2 import Open
 from coord.api.v1.types_pb2 import Diagnostics
 from coord.client.aio import Member
 from coord.client.lease.records import Authority
 from coord.client.lease.tracker import LeaseTracker
-from coord.client.locks.opening import request_lock
+from coord.client.locks.opening import open_for_lock
+from coord.client.member.options import Connector, SessionOptions
+from coord.client.member.session import MemberSession
 from coord.client.records import Grant, Health
 from coord.client.runtime.timers import POLL_MS
 from coord.client.transport.directory import NodeDirectory
@@ -27,6 +31,7 @@ from tools.sim.env.kernel import Killed, SimKernel, current
 from tools.sim.env.network import Network
 from tools.sim.env.rng import SimRandomSource
 
+ENDPOINT = "simulated:1"
 OPEN_RETRY_S = 0.45
 OPEN_TIMEOUT_MS = 30_000
 DEMOTE_LATE_MS = 3 + 4 * SLOW_READING_MAX_US // MS
@@ -53,6 +58,16 @@ class MemberWatcher(Protocol):
     def promise_made(self, member: "SimMember", incarnation: str, duration_ms: int) -> None: ...
 
     def acked(self, session: SessionId, sequence: int) -> None: ...
+
+
+class _SimConnector(Connector):
+    def __init__(self, member: "SimMember", nodes: Sequence[SimNode]) -> None:
+        directory = NodeDirectory([node.name for node in nodes])
+        super().__init__(ENDPOINT, discover=directory, clock=member.clock, rng=member.rng)
+        self._member, self._nodes = member, nodes
+
+    def connect(self, send_heartbeat: Callable[[], None]) -> SimNodes:
+        return SimNodes(self._member, self._nodes, self.directory)
 
 
 class SimMember:
@@ -129,7 +144,7 @@ class SimMember:
         self._last_authority: Authority | None = None
         self._thawed_us = 0
         self._unchecked_until_us = 0
-        self._member: Member | None = None
+        self._member: MemberSession | None = None
         self._stop = asyncio.Event()
         self._loop = self._agent = self.kernel.fork()
         self._loop.kill()
@@ -290,47 +305,48 @@ class SimMember:
 
     # ---- the service ----
 
-    def member(self, group: str, member: str, **options: Any) -> Member:
-        """As `SharedConnection.member`, on the simulated network."""
-        self._member, self.tracker = self._client(group, member, **options), options["_tracker"]
-        self._send_report()
-        return self._member
-
-    def _client(self, group: str, member: str, **options: Any) -> Member:
-        options |= {
-            "witness": "simulated",
-            "end_stuck_callbacks": False,
-            "open_timeout_ms": int(OPEN_TIMEOUT_MS * self.time_scale),
-        }
-        directory = NodeDirectory([node.name for node in self._nodes])
-        client = Member(
-            group,
-            member,
-            endpoints=["simulated:1"],
-            discover=directory,
-            clock=self.clock,
-            rng=self.rng,
-            **options,
+    def session(self, request: Open, options: SessionOptions) -> MemberSession:
+        """Builds the process's next member, on the simulated network."""
+        self.tracker = options.tracker or LeaseTracker()
+        options = replace(
+            options,
+            witness="simulated",
+            open_timeout_ms=int(OPEN_TIMEOUT_MS * self.time_scale),
+            tracker=self.tracker,
         )
-        client._pool_factory = lambda: SimNodes(self, self._nodes, directory)
+        member = self._member = MemberSession(request, _SimConnector(self, self._nodes), options)
         description = f"{self.host} life {self._generation}"
-        client._describe_process = lambda: description  # type: ignore[method-assign]
-        return client
+        member._describe_process = lambda: description  # type: ignore[method-assign]
+        self._send_report()
+        return member
+
+    def _build(self, request: Open, unused: Connector, options: SessionOptions) -> MemberSession:
+        if self.takes_locks:
+            waits = self.keeps_lock or self.rng.happens(0.6)
+            min_hold_ms = self.min_hold_ms and self.rng.one_of([0, self.min_hold_ms])
+            lock = open_for_lock(
+                self.group, self.name, wait=waits, create=self.creates_lock, min_hold_ms=min_hold_ms
+            )
+            lock.capacity = self.capacity
+            request.MergeFrom(lock)
+        return self.session(request, options)
 
     def _send_report(self) -> None:
         if self._member is not None:
             report = self._report
             progress = report.progress if report.progress >= 0 else None
             if report.diagnostics or self._member._diagnostics:
-                self._member._set_diagnostics(Diagnostics.FromString(report.diagnostics or b""))
-            self._member.report(HEALTH[report.health], report.detail, progress)
+                self._member.set_diagnostics(Diagnostics.FromString(report.diagnostics or b""))
+            self._member.report(HEALTH[report.health], report.detail, progress, None)
 
     async def _main(self) -> None:
         while not self._stop.is_set():
             try:
-                member = self.member(
+                member = Member(
                     self.group,
                     self.name,
+                    endpoints=ENDPOINT,
+                    clock=self.clock,
                     zone=self.zone,
                     region=self.region,
                     priority=self.priority,
@@ -339,12 +355,16 @@ class SimMember:
                     on_promote=self._promoted,
                     on_demote=self._demoted,
                     state_file="simulated" if self.keeps_token else None,
-                    _tracker=LeaseTracker(),
+                    stop_margin_ms=None if self.slow_work else 0,
+                    end_stuck_callbacks=self.slow_work,
+                    track_work=not self.slow_work,
+                    _build=self._build,
                 )
+                assert self._member is not None
                 if self.slow_work:
-                    self._add_work(member)
+                    self._add_work(self._member)
                 if self.takes_locks:
-                    await self._use_lock(member)
+                    await self._use_lock(member, self._member)
                 else:
                     async with member:
                         if self._work and self._work_rng.happens(0.5):
@@ -353,27 +373,24 @@ class SimMember:
             except CoordError:
                 await asyncio.sleep(OPEN_RETRY_S * self.time_scale)
 
-    async def _use_lock(self, member: Member) -> None:
+    async def _use_lock(self, member: Member, session: MemberSession) -> None:
         """Leaves after a random time, whether it holds the lock by then or still waits."""
         final = self.keeps_lock
-        waits = final or self.rng.happens(0.6)
-        min_hold_ms = self.min_hold_ms and self.rng.one_of([0, self.min_hold_ms])
-        request_lock(member, wait=waits, create=self.creates_lock, min_hold_ms=min_hold_ms)
         async with member:
-            member._require_runner().on_slow_close = lambda: None
+            session.require_runner().on_slow_close = lambda: None
             longest_s = LONG_USE_LEASES * member.lease_ms / 1000 if self._work else self.time_scale
             with suppress(TimeoutError):
                 async with asyncio.timeout(None if final else self.rng.fraction() * longest_s):
                     await self._stop.wait()
 
-    def _add_work(self, member: Member) -> None:
+    def _add_work(self, member: MemberSession) -> None:
         work = self._work = SlowWork(
+            member,
             self.clock,
             self._work_rng,
             fail=lambda violation: self.watcher.fail(f"{self.key}: {violation}"),
             may_be_slow=lambda: not self.keeps_lock,
         )
-        work.attach(member)
 
         def exit_and_restart(reason: str) -> None:
             work.exited(reason)

@@ -11,8 +11,8 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from coord.client.aio import Member
 from coord.client.callbacks import overdue
+from coord.client.member.session import MemberSession
 from coord.client.records import Grant
 from coord.interfaces import MemberMs
 from tools.sim.env.clock import MachineClock
@@ -26,16 +26,18 @@ LOOKS_PER_MARGIN = 20
 
 
 class SlowWork:
-    """For one `Member`. Call `attach` before that starts."""
+    """For one member."""
 
     def __init__(
         self,
+        member: MemberSession,
         clock: MachineClock,
         rng: SimRandomSource,
         *,
         fail: Callable[[str], None],
         may_be_slow: Callable[[], bool],
     ) -> None:
+        self._member = member
         self._clock, self._rng, self._fail, self._may_be_slow = clock, rng, fail, may_be_slow
         self._running: dict[int, int] = {}
         """Slot -> term, from on_promote until the end of on_demote."""
@@ -49,11 +51,6 @@ class SlowWork:
         """When the last pause ended."""
         self._idle_since_ms: MemberMs | None = None
         """Since when the member has had a term and time for it, but has run no code under it."""
-
-    def attach(self, member: Member) -> None:
-        self._member = member
-        member._stop_margin_ms, member._end_stuck_callbacks = None, True
-        member._track_work = False
 
     def promoted(self, grant: Grant) -> bool:
         """Returns False if the grant is resumed."""
@@ -74,7 +71,7 @@ class SlowWork:
             raise
 
     async def demoted(self, grant: Grant) -> None:
-        if self._member.is_primary(grant.slot) and not self._member._open_request.lock:
+        if self._member.term(grant.slot) is not None and not self._member.request.lock:
             self._fail(f"the member is still primary in on_demote of term {grant.term}")
         await self._stop()
         del self._running[grant.slot]
@@ -114,7 +111,7 @@ class SlowWork:
 
     def _look(self) -> None:
         now, margin_ms = self._note_pause(), self._margin_ms
-        runner = self._member._runner
+        runner = self._member.runner
         assert runner is not None
         authority = runner.tracker.authority
         if not (self._running or authority.terms):
