@@ -227,7 +227,7 @@ class GroupSession:
         self._failsafe.primary = primary
         name, term = (other.member, other.term) if other else ("", 0)
         runner = self.member.runner
-        any_vacant = runner is not None and len(runner.owners) < runner.listed_slots
+        any_vacant = runner is not None and len(runner.slots.owners) < runner.slots.listed
         self._apply(self._supervisor.follow(now, name, term, any_vacant))
         awaits_grant = self._accepted is None and (primary != other or self.member.terms())
         if self._tracker.notices.paused is not None and not awaits_grant:

@@ -247,8 +247,8 @@ class LockUse:
 
     def _time_out(self) -> None:
         if self._grant is None and (member := self._member) is not None:
-            owners = member.require_runner().owners.values() if member.lease_left_ms() else None
-            holders = [owner.member for owner in owners or ()]
+            owners = member.require_runner().slots.owners if member.lease_left_ms() else None
+            holders = [owner.member for owner in (owners or {}).values()]
             if owners is None or member.member in holders:
                 self._give_up(self._silence_error())
             else:
@@ -329,9 +329,9 @@ class LockUse:
             if runner.group_is_missing:
                 raise self._missing_error()
             outer = enclosing and [
-                o.member for o in runner.owners.values() if o.member in enclosing
+                o.member for o in runner.slots.owners.values() if o.member in enclosing
             ]
-            if outer and len(outer) == runner.listed_slots:
+            if outer and len(outer) == runner.slots.listed:
                 raise self._timeout_error(outer[0])
             return bool(member.terms())
 
@@ -349,7 +349,7 @@ class LockUse:
             # However short the timeout, the nodes get the time to grant a free lock.
             await until(answered, left_ms(request.open_timeout_ms))
         if not granted() and member.lease_left_ms():
-            holders = [owner.member for owner in runner.owners.values()]
+            holders = [owner.member for owner in runner.slots.owners.values()]
             if timeout_ms or not holders:  # The roles of a member that has waited may be old.
                 with suppress(CoordError):
                     holders = list((await connection.holders(request.group)).values())

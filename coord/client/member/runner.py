@@ -2,8 +2,8 @@
 
 The runner passes the coordinator's messages to the tracker and executes the resulting actions in
 order. It makes no decisions about ownership. It runs in one event loop. Opening sessions is left to
-`joining`, sending releases to `releases`, whether the member serves to `serving`, stopping before
-the lease ends to `suspension`, and the links between members to `failsafe_runner`.
+`joining`, the contents of heartbeats to `heartbeats`, sending releases to `releases`, stopping
+before the lease ends to `suspension`, and the links between members to `failsafe_runner`.
 """
 
 import asyncio
@@ -41,18 +41,18 @@ from coord.client.lease.tracker import LeaseTracker
 from coord.client.member import drill, suspension
 from coord.client.member.backoff import PromotionBackoff
 from coord.client.member.connection import ConnectionMonitor
-from coord.client.member.diagnostics import DiagnosticsSender
 from coord.client.member.failsafe_runner import FailsafeRunner
 from coord.client.member.handover import Handover
+from coord.client.member.heartbeats import HeartbeatBuilder
 from coord.client.member.joining import Joiner, closed_error
 from coord.client.member.losses import LossReporter
 from coord.client.member.options import SessionOptions
 from coord.client.member.registration import Registration
 from coord.client.member.releases import ReleaseSender
 from coord.client.member.serving import ServingReporter
-from coord.client.member.slots import SlotCount
+from coord.client.member.slots import GroupSlots
 from coord.client.member.withdrawal import Withdrawal
-from coord.client.records import HEALTH, PROMOTED, Grant, Primary
+from coord.client.records import PROMOTED, Grant
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.runtime.timers import DeadlineTimer, lateness_meter
 from coord.client.transport.blocking import BlockingCaller
@@ -61,7 +61,7 @@ from coord.client.transport.stream import StreamFactory
 from coord.errors import AlreadyExists, reason_of
 from coord.interfaces import Clock, MemberMs
 from coord.system.logqueue import sdk_logger
-from coord.wire.restarts import decode_notice, encode_status
+from coord.wire.restarts import decode_notice
 
 log = sdk_logger("coord.client")
 
@@ -160,7 +160,7 @@ class SessionRunner:
             has_session=lambda: tracker.session is not None,
             leaving=lambda: self.leaving,
         )
-        self.slots = SlotCount(open_request.group, pool, self.changes)
+        self.slots = GroupSlots(open_request.group, pool, self.changes)
         self._releases = ReleaseSender(self._streams, pool.clock, self.changes, self.tracker)
         withdrawal = Withdrawal(
             tracker, pool, self.changes, lambda: self._streams.endpoint, options.close_sessions
@@ -171,11 +171,6 @@ class SessionRunner:
         self._failsafe = FailsafeRunner(
             group, member, options.failsafe, tracker, registration, pool, self._run_actions
         )
-        self._report = member_pb2.Beat()
-        self.diagnostics = DiagnosticsSender()
-        self.owners: dict[int, Primary] = {}
-        self.listed_slots = 0
-        """The number of the group's slots, or 0 if it has too many for the roles to list."""
         self.on_update: Callable[[], object] | None = None
         """Called after each message from the coordinator, and when promises extend the lease."""
         self.on_term_ended: Callable[[Grant], object] | None = None
@@ -195,6 +190,9 @@ class SessionRunner:
         self._tick_timer: DeadlineTimer | None = None
         self._extended_ms = 0
         self._pauses = PauseMonitor(self._name, pool.clock, self.ownership, self.expedite_heartbeat)
+        self.heartbeats = HeartbeatBuilder(
+            tracker, pool.clock, self.serving, self._backoff, self._stalls, self._pauses
+        )
         self._renewer = ThreadRenewer(
             self._name,
             tracker,
@@ -223,11 +221,6 @@ class SessionRunner:
     @property
     def release_timeout_ms(self) -> int:
         return self.tracker.release_timeout_ms
-
-    def set_report(self, report: member_pb2.Beat) -> None:
-        """Sets the health, detail and progress that each heartbeat carries."""
-        self._report = report
-        self.tracker.serving.report_failed(report.health == HEALTH["failed"])
 
     # Lifecycle.
 
@@ -391,12 +384,8 @@ class SessionRunner:
         return session, self._pool.blocking_caller(self._streams.endpoint)
 
     def _status_while_blocked(self) -> member_pb2.Beat | None:
-        if self._now() < self._failsafe.partition_until_ms:
-            return None
-        message = member_pb2.Beat()
-        message.CopyFrom(self._report)
-        message.not_serving = self.serving.why_not(message.detail)
-        return message
+        is_cut_off = self._now() < self._failsafe.partition_until_ms
+        return None if is_cut_off else self.heartbeats.while_blocked()
 
     def _resume_after_block(self, response: member_pb2.HeartbeatResponse) -> None:
         """After a unary heartbeat, the node sends nothing on the stream until that has one too."""
@@ -445,7 +434,8 @@ class SessionRunner:
     def _execute(self, action: Action) -> None:
         match action:
             case SendHeartbeat():
-                self._send_heartbeat(action)
+                beats = member_pb2.Beats(beats=[self.heartbeats.build(action, owned=self._owned())])
+                self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
             case Promote(slot, term):
                 # The process may have been paused since the tracker decided this.
                 if self.ownership.may_start(slot, term):
@@ -516,23 +506,6 @@ class SessionRunner:
         """Defers a log line until the queued actions have run: a demotion may be among them."""
         self._pending_logs.append((level, message, args))
 
-    def _send_heartbeat(self, action: SendHeartbeat) -> None:
-        message = member_pb2.Beat()
-        message.CopyFrom(self._report)
-        self._backoff.adjust_health(self._now(), message, owned=self._owned())
-        self._stalls.adjust_health(self._now(), message, owned=self._owned())
-        message.session_id = action.session
-        message.sequence = action.sequence
-        message.taken.extend(member_pb2.SlotTerm(slot=s, term=t) for s, t in action.taken)
-        message.not_serving = self.serving.why_not(message.detail)
-        message.detail = self.serving.qualify(message.detail)
-        self.diagnostics.set_warning(self._pauses.check_clock())
-        self.diagnostics.add_to(message)
-        if (status := encode_status(self.tracker.notices.restart_status)) is not None:
-            message.restart.CopyFrom(member_pb2.RestartStatus(**status))
-        beats = member_pb2.Beats(beats=[message])
-        self._streams.send(member_pb2.SessionRequest(beats=beats), hedge=action.hedge)
-
     def _schedule_tick(self) -> None:
         at = self.tracker.wake_at()
         if self._tick_timer is not None:
@@ -578,7 +551,7 @@ class SessionRunner:
                 for ack in response.acks.acks:
                     if ack.session_id == tracker.session:
                         self.monitor.confirmed()
-                        self.diagnostics.acked(ack, response.header)
+                        self.heartbeats.diagnostics.acked(ack, response.header)
                     if actions := tracker.check_log(now, ack.session_id, ack.sequence, index):
                         self._run_actions(actions)
                     self._run_actions(
@@ -632,12 +605,7 @@ class SessionRunner:
             self._failsafe.follow_roles()
         self._run_actions(actions)
         self._registration.save_receipt()
-        self.listed_slots = len(roles.slots)
-        self.owners = {
-            slot.index: Primary(slot.owner, slot.owner_address, slot.term, slot.index)
-            for slot in roles.slots
-            if slot.owner
-        }
+        self.slots.follow_owners(roles)
         self.changes.notify()
 
     def _handle_release_request(self, request: member_pb2.ReleaseRequested) -> None:

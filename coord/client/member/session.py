@@ -80,7 +80,7 @@ class MemberSession:
         if self.runner is None:
             return None
         self.runner.slots.warn_if_missing(slot)
-        return self.runner.owners.get(slot)
+        return self.runner.slots.owners.get(slot)
 
     async def until_primary(self, slot: int) -> int:
         """Returns the term."""
@@ -122,7 +122,7 @@ class MemberSession:
             replication=encode_replication(replication),
         )
         if self.runner is not None:
-            self.runner.set_report(self._report)
+            self.runner.heartbeats.set_report(self._report)
             if before != (self._report.health, self._report.replication.state):
                 self.send_heartbeat()
 
@@ -183,9 +183,9 @@ class MemberSession:
             raise closed_error(f"{self.group}/{self.member}")
         pool = connector.connect(self.send_heartbeat)
         runner = self.runner = SessionRunner(request, self._registration, pool, options)
-        runner.set_report(self._report)
+        runner.heartbeats.set_report(self._report)
         if self._diagnostics is not None:
-            runner.diagnostics.set(bounded(self._diagnostics))
+            runner.heartbeats.diagnostics.set(bounded(self._diagnostics))
         if options.join_in_background:
             # A token function may depend on a service that is down too.
             is_function = callable(connector.pool_options["token"])
@@ -246,7 +246,7 @@ class MemberSession:
             return False
         self._diagnostics = diagnostics
         if self.runner is not None:
-            self.runner.diagnostics.set(bounded(diagnostics))
+            self.runner.heartbeats.diagnostics.set(bounded(diagnostics))
         return True
 
     def _describe_process(self) -> str:

@@ -1,4 +1,4 @@
-"""Finds out whether a member's group has a slot that the application names.
+"""Follows the slots of a member's group: their owners, and whether a given one exists.
 
 The number of slots can change, and the roles may lag behind that. So they only raise the suspicion
 that a slot is missing, and a linearizable read confirms it. Slot 0 always exists.
@@ -10,6 +10,7 @@ from numbers import Integral
 
 from coord.api.v1 import discovery_pb2, member_pb2
 from coord.api.v1.discovery_pb2_grpc import DiscoveryServiceStub
+from coord.client.records import Primary
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.transport.pool import ChannelPool
 from coord.client.transport.refusals import call_past_refusals
@@ -31,8 +32,8 @@ def check_slot_number(slot: object) -> None:
         raise InvalidArgument(f"slot must be at most {UINT32_MAX}, not {slot}")
 
 
-class SlotCount:
-    """How many slots the group has."""
+class GroupSlots:
+    """How many slots the group has, and who owns them."""
 
     def __init__(self, group: str, pool: ChannelPool, changes: ChangeSignal) -> None:
         self._group = group
@@ -40,6 +41,9 @@ class SlotCount:
         self._changes = changes
         self.reported = 0
         """0 before the first roles."""
+        self.owners: dict[int, Primary] = {}
+        self.listed = 0
+        """The number of slots, or 0 if the group has too many for the roles to list."""
         self.reads = 0
         """How many reads have begun."""
         self.confirmed = (0, 0)
@@ -52,6 +56,14 @@ class SlotCount:
         if roles.slot_count not in (0, self.reported):  # 0: the group is gone.
             self.reported, self._may_warn = roles.slot_count, True
             self._changes.notify()
+
+    def follow_owners(self, roles: member_pb2.Roles) -> None:
+        self.listed = len(roles.slots)
+        self.owners = {
+            slot.index: Primary(slot.owner, slot.owner_address, slot.term, slot.index)
+            for slot in roles.slots
+            if slot.owner
+        }
 
     def error(self, slot: object, count: int) -> NotFound:
         message = f"group '{self._group}' has slots 0 to {count - 1}, not {slot!r}"
@@ -118,7 +130,7 @@ class SlotCount:
 class SlotCheck:
     """Follows one call's slot. Raises InvalidArgument as `check_slot_number` does."""
 
-    def __init__(self, count: SlotCount, slot: int) -> None:
+    def __init__(self, count: GroupSlots, slot: int) -> None:
         check_slot_number(slot)
         self._count = count
         self._slot = slot
