@@ -61,7 +61,7 @@ async def wait_until_ended(
         if is_renewed and not (address and session.address == address):
             return
         last = (raft_term, silent_ms) if session.HasField("silent_for") else None
-        holder = f" ({session.incarnation})" * bool(session.incarnation)
+        holder = f" ({session.incarnation})" if session.incarnation else ""
         on_wait(f"not starting the program until an earlier session with its id{holder} has ended")
         await asyncio.sleep(max(POLL_S, session.lease.ToMilliseconds() / 40_000))
 

@@ -10,7 +10,7 @@ from coord.api.v1 import member_pb2
 from coord.client.callbacks.calls import check_callback
 from coord.client.callbacks.sequencer import Callback
 from coord.client.discovery import Client
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.member.options import Connector, SessionOptions
 from coord.client.member.session import MemberSession
 from coord.client.member.slots import check_slot_number
@@ -177,7 +177,7 @@ class Member:
             join_in_background=join_in_background,
             end_stuck_callbacks=end_stuck_callbacks,
             track_work=track_work,
-            failsafe=Addresses(failsafe_address, failsafe_listen),
+            failsafe=FailsafeAddresses(failsafe_address, failsafe_listen),
         )
         # Two underscores, because an application's subclass may well have a `_session`.
         self.__session = _build(request, connector, options)

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Callable
 
 from coord.api.v1 import member_pb2
-from coord.client.locks.connections import KeptConnection, Target
+from coord.client.locks.connections import KeptConnection, LockTarget
 from coord.client.transport.stream import StreamFactory
 from coord.core.ids import SessionId
 from coord.errors import Conflict, InvalidArgument, reason_of
@@ -116,7 +116,7 @@ class LockSession(InMemoryCoordinator):
 class LockConnection(KeptConnection):
     """For one use of a lock. It opens nothing, so it need not be closed."""
 
-    def __init__(self, target: Target, table: LockTable, name: str) -> None:
+    def __init__(self, target: LockTarget, table: LockTable, name: str) -> None:
         super().__init__(target)
         self._table, self._name = table, name
 

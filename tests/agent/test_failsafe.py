@@ -9,7 +9,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.transport.failsafe_links import GrpcLinks
 from coord.client.witness import ask
@@ -133,7 +133,7 @@ async def test_a_random_incarnation_is_handed_to_the_next_agent(monkeypatch):
     namesake = FailsafeIncarnation(cluster_id, "g", "a", rng)
     listeners, endpoint = [], None
     for _ in range(2):
-        links = GrpcLinks("g", "a", Addresses("127.0.0.1"), rng, lambda *_: "")
+        links = GrpcLinks("g", "a", FailsafeAddresses("127.0.0.1"), rng, lambda *_: "")
         listener, endpoint = await links.open(cluster_id, (), endpoint)
         listeners.append(listener)
         await links.close()

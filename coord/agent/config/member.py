@@ -28,7 +28,7 @@ from coord.agent.settings import (
     StopMode,
     VirtualIp,
 )
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.config.ambiguities import in_address, in_url
 from coord.config.tables import Table
 from coord.errors import InvalidArgument
@@ -381,7 +381,7 @@ def _read_failsafe_addresses(table: Table) -> dict[str, Any]:
     for key in ("failsafe_address", "failsafe_listen"):
         text = table.text(key)
         try:
-            Addresses(text, "") if key == "failsafe_address" else Addresses("", text)
+            FailsafeAddresses(*((text, "") if key == "failsafe_address" else ("", text)))
         except InvalidArgument as error:
             table.error(key, error.message.removeprefix(key).lstrip(": "))
         else:

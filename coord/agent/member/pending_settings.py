@@ -59,7 +59,8 @@ class PendingSettings:
     def describe(self) -> str:
         """The keys that are not in effect, with their old and new values; empty if none."""
         return ", ".join(
-            one.name + f" ({one.running} -> {one.configured})" * (one.running != one.configured)
+            one.name
+            + (f" ({one.running} -> {one.configured})" if one.running != one.configured else "")
             for one in self.to_proto()
         )
 

@@ -17,7 +17,7 @@ from coord.agent.supervisor.actions import AgentGrant, Apply
 from coord.agent.supervisor.machine import Supervisor
 from coord.api.v1 import member_pb2
 from coord.client import records
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.lease.handoff import HandoffTracker, SessionHandoff
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.member import drill
@@ -260,7 +260,7 @@ class GroupSession:
             witness=str(settings.socket),
             state_file=settings.state / SESSION_FILE,
             open_timeout_ms=JOIN_TIMEOUT_MS,
-            failsafe=Addresses(identity.failsafe_address, identity.failsafe_listen),
+            failsafe=FailsafeAddresses(identity.failsafe_address, identity.failsafe_listen),
             tracker=tracker,
             prepare_move=database.prepare_move if database else None,
             close_sessions=database.close_sessions if database else None,

@@ -14,7 +14,7 @@ LENGTH_MAX = 190
 
 
 @dataclass(frozen=True, slots=True)
-class Addresses:
+class FailsafeAddresses:
     """The options `failsafe_address` and `failsafe_listen`. Each is HOST, HOST:PORT or empty.
     Raises InvalidArgument."""
 

@@ -75,13 +75,13 @@ class StallMonitor:
         self._losses.append(now)
         self._meter.warned_ms = now
         summary = self._describe(stall)
-        if len(self._losses) > 1:
+        if is_repeated := len(self._losses) > 1:
             self._degraded_until_ms = now + DEGRADED_MS
             summary += f"; {len(self._losses)} such losses in {REPEATED_MS // 60_000} minutes"
         log.error(
             "%s lost its lease of %d ms because %s. %s%s",
             *(self._name, self._tracker.lease_ms, summary),
-            "If each term begins the same job, it may never finish. " * (len(self._losses) > 1),
+            "If each term begins the same job, it may never finish. " if is_repeated else "",
             self._remedy(stall),
         )
         return summary

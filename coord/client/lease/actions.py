@@ -36,7 +36,7 @@ class Demote:
 
 
 @dataclass(frozen=True, slots=True)
-class Refuse:
+class RefuseGrant:
     """A grant was released because of its low term. The slot's next grant may be no better."""
 
     slot: int
@@ -81,7 +81,7 @@ Action: TypeAlias = (
     SendHeartbeat
     | Promote
     | Demote
-    | Refuse
+    | RefuseGrant
     | WarnAtRisk
     | SendReleased
     | SendClose

@@ -9,7 +9,7 @@ from coord.client.lease.cadence import overload_wait_ms
 from coord.interfaces import MemberMs
 
 
-class Pace:
+class OverloadPace:
     """For one session."""
 
     def __init__(self) -> None:

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from coord.client.lease.cadence import heartbeat_wait_ms, requested_step_ms
-from coord.client.lease.pace import Pace
+from coord.client.lease.pace import OverloadPace
 from coord.interfaces import MemberMs
 
 URGENT_MS = 50
@@ -43,7 +43,7 @@ class HeartbeatSchedule:
         """The latest `Acks.heartbeat_steps`."""
         self._turn = 0
         """Chooses this member's step among those."""
-        self._pace = Pace()
+        self._pace = OverloadPace()
 
     def next_at(self, work: Callable[[], WorkFacts]) -> MemberMs:
         """`work` is called only in overload, because its cost grows with the number of slots."""
@@ -60,7 +60,7 @@ class HeartbeatSchedule:
         self._pace.overloaded, self._pace.reserve_ms = overloaded, reserve_ms
 
     def begin_session(self, first_at: MemberMs, session: bytes = b"") -> None:
-        self._pace, self._turn = Pace(), crc32(session)
+        self._pace, self._turn = OverloadPace(), crc32(session)
         self.send_at(first_at)
 
     def send_at(self, at_ms: MemberMs) -> None:

@@ -58,7 +58,7 @@ from coord.client.lease.actions import (
     Demote,
     LogWarning,
     Promote,
-    Refuse,
+    RefuseGrant,
     SendHeartbeat,
     SendReleased,
 )
@@ -300,7 +300,7 @@ class LeaseTracker:
 
     def set_overloaded(self, overloaded: bool, reserve_ms: int | None = None) -> None:
         """Whether the node or this process cannot keep up. In failsafe mode it has no effect,
-        because promises would cost more than the heartbeats. See `Pace.reserve_ms`."""
+        because promises would cost more than the heartbeats. See `OverloadPace.reserve_ms`."""
         may_delay = self.failsafe.view is None and not self.is_lock
         self._schedule.set_overloaded(overloaded and may_delay, reserve_ms)
 
@@ -666,7 +666,7 @@ class LeaseTracker:
         """Rule 7. After a term that was merely given up, the next one is acceptable."""
         actions = self._release(slot, term, stepping_down=True)
         if term < self._highest[slot]:
-            actions.append(Refuse(slot, self._why_refused(slot, term)))
+            actions.append(RefuseGrant(slot, self._why_refused(slot, term)))
         return actions
 
     def _why_refused(self, slot: int, term: int) -> str:

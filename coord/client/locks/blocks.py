@@ -14,7 +14,7 @@ from typing import Any, Generic, NamedTuple, TypedDict, TypeVar
 
 from coord.client.callbacks import libraries, origins, tracking
 from coord.client.callbacks.scope import Scope, current_scopes
-from coord.client.locks.connections import Target
+from coord.client.locks.connections import LockTarget
 from coord.client.locks.jobs import AwaitedJobs
 from coord.client.locks.use import LockRequest, LockUse
 from coord.client.records import Grant
@@ -110,7 +110,7 @@ def check_arguments(group: str, timeout_ms: int | None, options: LockOptions) ->
 def lock_request(group: str, timeout_ms: int | None, options: LockOptions) -> LockRequest:
     """Reads the environment, which may not be set yet when a module creates its locks."""
     tls = options.get("tls")
-    target = Target(
+    target = LockTarget(
         endpoints=tuple(endpoints_or_default(options.get("endpoints"), has_tls=tls is not None)),
         tls=tls,
         token=options.get("token"),

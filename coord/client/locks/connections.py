@@ -32,7 +32,7 @@ FORK_TIMEOUT_S = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Target:
+class LockTarget:
     """Uses with equal targets share a connection."""
 
     endpoints: tuple[str, ...]
@@ -48,7 +48,7 @@ class KeptConnection(Multiplexer):
 
     _is_kept = True
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: LockTarget) -> None:
         super().__init__(
             endpoints=target.endpoints,
             tls=target.tls,
@@ -91,7 +91,7 @@ class KeptConnection(Multiplexer):
         await self._close_pool()
 
 
-class Connections:
+class KeptConnections:
     """Use the instance `connections`, in the shared loop."""
 
     def __init__(self) -> None:
@@ -108,7 +108,7 @@ class Connections:
         use.add_done_callback(self._releasing.discard)
 
     @contextmanager
-    def borrow(self, target: Target) -> Iterator[KeptConnection]:
+    def borrow(self, target: LockTarget) -> Iterator[KeptConnection]:
         connection = next(
             (one for one in self._open if one.reusable and one.target == target), None
         )
@@ -201,7 +201,7 @@ def _copy_cluster(source: ClusterBinding, to: ClusterBinding) -> None:
         to.restore(snapshot)
 
 
-connections = Connections()
+connections = KeptConnections()
 if hasattr(os, "register_at_fork"):
     # It runs before the handler of `fork`, because that was registered earlier.
     os.register_at_fork(before=connections.before_fork)

@@ -24,7 +24,7 @@ from coord.client.callbacks.scope import POLL_MS, REMEDY, Scope, current_scopes
 from coord.client.callbacks.watchdog import watchdog
 from coord.client.lease.tracker import RAN_OUT, LeaseTracker
 from coord.client.locks import deadlocks
-from coord.client.locks.connections import KeptConnection, Target, connections
+from coord.client.locks.connections import KeptConnection, LockTarget, connections
 from coord.client.locks.holders import enclosing_holders, new_member_id
 from coord.client.locks.jobs import AwaitedJobs
 from coord.client.locks.opening import note_acquired, open_for_lock
@@ -59,7 +59,7 @@ _running: set[asyncio.Task[None]] = set()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LockRequest:
     group: str
-    target: Target
+    target: LockTarget
     timeout_ms: int | None
     open_timeout_ms: int
     end_stuck_callbacks: bool

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from coord.api.v1 import failsafe_pb2
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.messages import request_to_proto
 from coord.client.failsafe.tracker import AskPromise, FailsafeListener, Peer
@@ -37,7 +37,7 @@ class FailsafeRunner:
         self,
         group: str,
         member: str,
-        addresses: Addresses,
+        addresses: FailsafeAddresses,
         tracker: LeaseTracker,
         registration: Registration,
         pool: StreamFactory,

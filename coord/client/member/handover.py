@@ -13,7 +13,7 @@ from contextlib import contextmanager, nullcontext
 
 from coord.api.v1 import member_pb2
 from coord.client.lease.tracker import LeaseTracker
-from coord.client.member.withdrawal import Withdrawal, cannot_wait
+from coord.client.member.withdrawal import WithdrawalRunner, cannot_wait
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.core.state import ROUTED_SLOT
 from coord.interfaces import Clock
@@ -24,14 +24,14 @@ MARGIN_MS = 1000
 """Added to the nodes' own limit, for the log entries that begin and end their wait."""
 
 
-class Handover:
+class HandoverRunner:
     def __init__(
         self,
         tracker: LeaseTracker,
         clock: Clock,
         changes: ChangeSignal,
         send: Callable[[member_pb2.SessionRequest], None],
-        withdrawal: Withdrawal,
+        withdrawal: WithdrawalRunner,
         prepare_move: Callable[[], Awaitable[None]] | None,
     ) -> None:
         """`prepare_move` shortens the stop. It is cancelled if the nodes wait for it no longer."""

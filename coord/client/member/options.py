@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from coord.client.callbacks.sequencer import Callback
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.transport.channel import Tls, Token, endpoints_or_default
 from coord.client.transport.directory import NodeDirectory
@@ -30,7 +30,7 @@ class SessionOptions:
     join_in_background: bool = False
     end_stuck_callbacks: bool = True
     track_work: bool = True
-    failsafe: Addresses = Addresses()
+    failsafe: FailsafeAddresses = FailsafeAddresses()
     awaits_at_risk: bool = False
     """A release also waits for `on_at_risk`."""
     tracker: LeaseTracker | None = None

@@ -27,7 +27,7 @@ from coord.client.lease.actions import (
     Demote,
     LogWarning,
     Promote,
-    Refuse,
+    RefuseGrant,
     Reopen,
     SendClose,
     SendHeartbeat,
@@ -42,7 +42,7 @@ from coord.client.member import drill, suspension
 from coord.client.member.backoff import PromotionBackoff
 from coord.client.member.connection import ConnectionMonitor
 from coord.client.member.failsafe_runner import FailsafeRunner
-from coord.client.member.handover import Handover
+from coord.client.member.handover import HandoverRunner
 from coord.client.member.heartbeats import HeartbeatBuilder
 from coord.client.member.joining import Joiner, closed_error
 from coord.client.member.losses import LossReporter
@@ -51,7 +51,7 @@ from coord.client.member.registration import Registration
 from coord.client.member.releases import ReleaseSender
 from coord.client.member.serving import ServingReporter
 from coord.client.member.slots import GroupSlots
-from coord.client.member.withdrawal import Withdrawal
+from coord.client.member.withdrawal import WithdrawalRunner
 from coord.client.records import PROMOTED, Grant
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.client.runtime.timers import DeadlineTimer, lateness_meter
@@ -162,10 +162,10 @@ class SessionRunner:
         )
         self.slots = GroupSlots(open_request.group, pool, self.changes)
         self._releases = ReleaseSender(self._streams, pool.clock, self.changes, self.tracker)
-        withdrawal = Withdrawal(
+        withdrawal = WithdrawalRunner(
             tracker, pool, self.changes, lambda: self._streams.endpoint, options.close_sessions
         )
-        self.handover = Handover(
+        self.handover = HandoverRunner(
             tracker, pool.clock, self.changes, self._streams.send, withdrawal, options.prepare_move
         )
         self._failsafe = FailsafeRunner(
@@ -455,7 +455,7 @@ class SessionRunner:
                     self.on_term_ended(grant)
                 self.callbacks.demote(grant, is_revoked=not self.tracker.owns(slot, term))
                 self._explain_lost_lease(slot, term)
-            case Refuse(slot, why):
+            case RefuseGrant(slot, why):
                 self._back_off(slot, why)
                 self.expedite_heartbeat()
             case WarnAtRisk(left_ms):

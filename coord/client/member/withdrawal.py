@@ -40,7 +40,7 @@ def cannot_wait(tracker: LeaseTracker, now: MemberMs) -> str:
     )
 
 
-class Withdrawal:
+class WithdrawalRunner:
     def __init__(
         self,
         tracker: LeaseTracker,

@@ -13,7 +13,7 @@ import grpc.aio
 
 from coord.api.v1 import failsafe_pb2, failsafe_pb2_grpc
 from coord.client.failsafe import certificate
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.failsafe.handoff import Endpoint
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.failsafe.tracker import FailsafeListener, Peer
@@ -84,7 +84,7 @@ class GrpcLinks(failsafe_pb2_grpc.FailsafeServiceServicer):
         self,
         group: str,
         member: str,
-        addresses: Addresses,
+        addresses: FailsafeAddresses,
         rng: RandomSource,
         answer: AnswerPromise,
     ) -> None:

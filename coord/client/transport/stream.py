@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 
 from coord.api.v1 import member_pb2, member_pb2_grpc
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.transport import hedging
 from coord.client.transport.failsafe_links import AnswerPromise, FailsafeLinks, GrpcLinks
 from coord.client.transport.pool import ChannelPool
@@ -80,7 +80,7 @@ class StreamFactory(ChannelPool):
         return int(hedging.SPARE_IDLE_MS * (1 + self._rng.fraction()))
 
     def failsafe_links(
-        self, group: str, member: str, addresses: Addresses, answer: AnswerPromise
+        self, group: str, member: str, addresses: FailsafeAddresses, answer: AnswerPromise
     ) -> FailsafeLinks:
         """A member's connections to the other members of its group."""
         return GrpcLinks(group, member, addresses, self._rng, answer)

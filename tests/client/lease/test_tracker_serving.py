@@ -3,7 +3,7 @@
 from coord.client.lease.actions import (
     Demote,
     Promote,
-    Refuse,
+    RefuseGrant,
     Reopen,
     SendClose,
     SendHeartbeat,
@@ -107,7 +107,7 @@ def test_a_refused_grant_is_not_released_while_a_promise_runs(monkeypatch):
         patch.setattr(type(tracker.failsafe), "may_take_up", lambda _: False)
         assert not tracker.roles(30, S2, 1, {0: 2})
         assert "failsafe" in tracker.why_waiting()
-    assert only(Refuse, tracker.tick(40))
+    assert only(RefuseGrant, tracker.tick(40))
 
 
 def test_a_refused_grant_is_released_on_request_during_the_backoff():

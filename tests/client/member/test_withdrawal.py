@@ -7,7 +7,7 @@ import pytest
 
 from coord.api.v1 import member_pb2
 from coord.client.lease.tracker import LeaseTracker
-from coord.client.member.withdrawal import Withdrawal
+from coord.client.member.withdrawal import WithdrawalRunner
 from coord.client.runtime.change_signal import ChangeSignal
 from coord.errors import InvalidArgument, Unavailable
 from tools.polling import eventually
@@ -42,7 +42,9 @@ async def test_the_wait_ends(answer, lease_ms, end_ms, warning, monkeypatch, cap
     tracker.opened(0, b"session", lease_ms=lease_ms, heartbeat_ms=1000, drift_ppm=0)
     clock = SimpleNamespace(member_ms=lambda: now_ms)
     pool = SimpleNamespace(clock=clock, call=call, makes_calls=True, endpoints=["node"])
-    withdrawal = Withdrawal(tracker, pool, ChangeSignal(), lambda: "node", asyncio.Event().wait)
+    withdrawal = WithdrawalRunner(
+        tracker, pool, ChangeSignal(), lambda: "node", asyncio.Event().wait
+    )
     withdrawal.request_timeout_ms = 10_000
     waiting = asyncio.create_task(withdrawal.run(lambda: True))
     try:

@@ -13,7 +13,7 @@ import pytest
 
 import coord
 from coord.api.v1 import failsafe_pb2, member_pb2
-from coord.client.failsafe.addresses import AddressChoice, Addresses
+from coord.client.failsafe.addresses import AddressChoice, FailsafeAddresses
 from coord.client.failsafe.incarnation import FailsafeIncarnation
 from coord.client.lease.tracker import LeaseTracker
 from coord.client.member.failsafe_runner import FailsafeRunner
@@ -71,7 +71,7 @@ def test_a_wildcard_cannot_be_advertised(value):
     ],
 )
 async def test_each_address_defaults_to_the_other(advertised, listen, choice):
-    assert await Addresses(advertised, listen).choose(NODES) == choice
+    assert await FailsafeAddresses(advertised, listen).choose(NODES) == choice
 
 
 def incarnation(cluster, member="a"):
@@ -137,7 +137,7 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
     pool = StreamFactory(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
 
     def start():
-        addresses = Addresses(f"127.0.0.1:{address[1]}")
+        addresses = FailsafeAddresses(f"127.0.0.1:{address[1]}")
         runner = new_runner(member, addresses, tracker, pool)
         set_view(runner, VIEW)
         return runner
@@ -164,7 +164,7 @@ async def test_closing_at_any_moment_frees_the_port_and_the_incarnation(delay_s)
 async def test_a_member_that_outlives_a_restore_has_the_incarnation_that_a_restart_would_get():
     tracker, member = LeaseTracker(), f"m{os.getpid()}"
     pool = StreamFactory(NODES, tls=None, token=None, clock=SystemClock(), rng=SystemRandomSource())
-    addresses = Addresses("127.0.0.1")
+    addresses = FailsafeAddresses("127.0.0.1")
     runner = new_runner(member, addresses, tracker, pool)
     try:
         for cluster_id in ("lost", "restored"):
@@ -197,7 +197,11 @@ class Standby:
         await self.registration.load()
         self.registration.opened(b"token")
         self.runner = new_runner(
-            f"m{os.getpid()}", Addresses("127.0.0.1"), self.tracker, self.pool, self.registration
+            f"m{os.getpid()}",
+            FailsafeAddresses("127.0.0.1"),
+            self.tracker,
+            self.pool,
+            self.registration,
         )
         self.tracker.failsafe.update(b"session", VIEW, is_owner=False)
         self.runner.follow_roles()
@@ -248,7 +252,7 @@ def test_members_of_other_groups_do_not_import_what_the_mode_needs():
 async def test_a_port_is_free_after_its_close_and_can_be_inherited(tmp_path):
     opened, endpoint = [], None
     for _ in range(2):
-        links = GrpcLinks("g", "a", Addresses("127.0.0.1"), SystemRandomSource(), None)
+        links = GrpcLinks("g", "a", FailsafeAddresses("127.0.0.1"), SystemRandomSource(), None)
         await links.close()  # It need not have been opened.
         listener, endpoint = await links.open(str(tmp_path), (), endpoint)
         opened.append((listener, endpoint))
@@ -263,7 +267,7 @@ async def test_the_timeouts_of_a_link_grow_with_a_long_lease(
 ):
     connect = Mock(return_value=AsyncMock(unary_unary=Mock(return_value=AsyncMock())))
     monkeypatch.setattr("coord.client.transport.failsafe_links.open_channel", connect)
-    links = GrpcLinks("g", "a", Addresses("127.0.0.1"), SystemRandomSource(), None)
+    links = GrpcLinks("g", "a", FailsafeAddresses("127.0.0.1"), SystemRandomSource(), None)
     listener, _ = await links.open(str(tmp_path), (), None)
     try:
         await links.ask(replace(B, listener=listener), failsafe_pb2.PromiseRequest(), lease_ms)

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from coord.api.v1.failsafe_pb2 import PromiseRequest
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.failsafe.tracker import Peer
 from coord.client.transport.failsafe_links import GrpcLinks
 from coord.system import SystemRandomSource
@@ -21,7 +21,7 @@ async def test_a_long_lease_leaves_time_for_a_slow_handshake(monkeypatch):
     async with AsyncExitStack() as stack:
 
         async def listen(name):
-            addresses, rng = Addresses("127.0.0.1"), SystemRandomSource()
+            addresses, rng = FailsafeAddresses("127.0.0.1"), SystemRandomSource()
             links = GrpcLinks("g", name, addresses, rng, lambda peer, _: asked.append(peer.member))
             stack.push_async_callback(links.close)
             return links, *await links.open("slow-links", (), None)

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from coord.api.v1 import member_pb2, types_pb2
-from coord.client.failsafe.addresses import Addresses
+from coord.client.failsafe.addresses import FailsafeAddresses
 from coord.client.transport import failsafe_links as links
 from coord.client.transport.binding import Answer, identity_in
 from coord.client.transport.directory import NodeDirectory
@@ -84,7 +84,7 @@ class SimNodes(StreamFactory):
         raise Unavailable(f"{endpoint} does not answer")
 
     def failsafe_links(
-        self, group: str, member: str, addresses: Addresses, answer: links.AnswerPromise
+        self, group: str, member: str, addresses: FailsafeAddresses, answer: links.AnswerPromise
     ) -> links.FailsafeLinks:
         return SimLinks(self._member, group, member, answer)
 
