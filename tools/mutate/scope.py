@@ -83,6 +83,7 @@ SOURCES or in EXCUSED."""
 EXCUSED = (
     # These only declare types and defaults.
     *_modules("core", "commands events ids records"),
+    *_modules("client/member", "options"),
     *_modules("engine", "interface settings"),
     *_modules("node", "interface"),
     *_modules("agent/databases", "settings"),
@@ -96,6 +97,7 @@ EXCUSED = (
     # These say when to ask for a move, which the rules in SOURCES then decide.
     *_modules("core", "restarts schedule time_windows"),
     # These carry messages and calls, which may be late or lost anyway.
+    *_modules("client/member", "heartbeats session"),
     "coord/engine/transport",
     "coord/engine/window.py",
     *_modules("node", "batch_window forwarding threads"),
