@@ -10,7 +10,7 @@ from typing import Final
 from coord.agent.health.condition import MemberCondition
 from coord.net.addresses import parse_ip, validate_address
 from coord.net.sockets import ALL_INTERFACES, bind
-from coord.router.role_query import DATAGRAM_BYTES_MAX, Role, nonce_of, role_port
+from coord.router.role_query import DATAGRAM_BYTES_MAX, ServerRole, nonce_of, role_port
 
 log = logging.getLogger("coord.agent")
 
@@ -36,10 +36,10 @@ async def answer_routers(name: str, address: str, condition: Callable[[], Member
             await asyncio.sleep(PAUSE_S)
 
 
-def _role(condition: MemberCondition) -> Role:
+def _role(condition: MemberCondition) -> ServerRole:
     if condition.standby:
-        return Role.STANDBY
-    return Role.PRIMARY if condition.serving or condition.commits_wait else Role.OTHER
+        return ServerRole.STANDBY
+    return ServerRole.PRIMARY if condition.serving or condition.commits_wait else ServerRole.OTHER
 
 
 async def _bind(ip: str, port: int) -> socket.socket:

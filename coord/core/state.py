@@ -505,12 +505,12 @@ class State:
     handles: dict[SessionId, Handle] = field(default_factory=dict)
     renewed: dict[Handle, tuple[LogIndex, int]] = field(default_factory=dict)
     """For each live session: log index of its newest renewal, and that heartbeat's sequence."""
-    closed_places: dict[str, str] = field(default_factory=dict)
+    drained_places: dict[str, str] = field(default_factory=dict)
     """Drained zones and regions ("zone:b", "region:eu"), with the reason. They get no slots."""
     history: dict[GroupName, tuple[Transition, ...]] = field(default_factory=dict)
     audit: tuple[Audit, ...] = ()
     requests: dict[str, Outcome] = field(default_factory=dict)
-    seeded: tuple[GroupName, ...] = ()
+    groups_from_file: tuple[GroupName, ...] = ()
     """Groups that were created from the configuration file. If deleted, they are not created
     again."""
     drills: dict[GroupName, tuple[Audit, ...]] = field(default_factory=dict)

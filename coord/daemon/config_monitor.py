@@ -96,9 +96,9 @@ class ConfigMonitor:
 
     def warnings(self) -> list[str]:
         state, roster = self._coordinator.state, self._coordinator.roster
-        # Every change of a setting or a group adds an audit entry or a seeded group.
+        # Every change of a setting or a group adds an audit entry or a from_file group.
         groups = len(state.permanent_names())
-        inputs = (state.audit[-1:], len(state.seeded), groups, roster, self._caught_up)
+        inputs = (state.audit[-1:], len(state.groups_from_file), groups, roster, self._caught_up)
         if inputs != self._compared:
             self._compared, self._warnings = inputs, self._compare()
         return self._warnings

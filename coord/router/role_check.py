@@ -10,7 +10,7 @@ import asyncio
 from math import inf
 from typing import Final
 
-from coord.router.role_query import Role, ask_role
+from coord.router.role_query import ServerRole, ask_role
 from coord.router.view import Target
 from coord.system import monotonic_s
 from coord.system.events import wait_at_most
@@ -50,9 +50,9 @@ class RoleCheck:
             return False
         role = await ask_role(f"{self._group}/{target.member}", address, scaled(ANSWER_TIMEOUT_S))
         former = self._former_until_s = self._former()
-        if role == Role.PRIMARY:
+        if role == ServerRole.PRIMARY:
             former.pop(target, None)
-        elif role == Role.STANDBY or (role == Role.OTHER and target in former):
+        elif role == ServerRole.STANDBY or (role == ServerRole.OTHER and target in former):
             former[target] = monotonic_s() + scaled(SILENCE_S)
         return target in former
 

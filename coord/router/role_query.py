@@ -4,8 +4,9 @@ A database server shows its role only after a login, and other programs in no co
 agent's UDP port follows from the member's address, so a router needs no setting and no node to find
 it, also after a restart of either.
 
-A question is PREFIX, a random nonce, and GROUP/MEMBER. The answer is the nonce and a `Role`. It is
-shorter than the question and never a question itself, so it is of no use for reflecting traffic.
+A question is PREFIX, a random nonce, and GROUP/MEMBER. The answer is the nonce and a `ServerRole`.
+It is shorter than the question and never a question itself, so it is of no use for reflecting
+traffic.
 """
 
 import asyncio
@@ -24,7 +25,7 @@ PORTS: Final = range(61_000, 65_536)
 """Above the ports that services register, and those that Linux gives to outgoing connections."""
 
 
-class Role(Enum):
+class ServerRole(Enum):
     PRIMARY = b"P"
     """The program is promoted, and able to work."""
     STANDBY = b"S"
@@ -43,10 +44,10 @@ def nonce_of(question: bytes, name: str) -> bytes | None:
     return nonce if question == PREFIX + nonce + name.encode() else None
 
 
-async def ask_role(name: str, address: str, timeout_s: float) -> Role | None:
+async def ask_role(name: str, address: str, timeout_s: float) -> ServerRole | None:
     """Asks the agent of GROUP/MEMBER, whose address is IP:port. None if it does not answer."""
     (ip, port), nonce = split_address(address), os.urandom(NONCE_BYTES)
-    answers = {nonce + role.value: role for role in Role}
+    answers = {nonce + role.value: role for role in ServerRole}
     family = socket.AF_INET6 if ":" in ip else socket.AF_INET
     # It is not connected, because an agent on all interfaces may answer from another address.
     with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as own:

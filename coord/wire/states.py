@@ -65,7 +65,7 @@ def encode_in_chunks(state: State) -> Iterator[bytes]:
             members=[{"group": group, "members": [to_fields(one) for one in members.values()]}]
         )
     yield from _encode_records("sessions", Session, state.sessions.values())
-    renewals = record_pb2.State(closed_places=encode_labels(state.closed_places.items()))
+    renewals = record_pb2.State(drained_places=encode_labels(state.drained_places.items()))
     for handles in _batches(state.sessions):
         renewed = [state.renewed.get(handle, _NOT_RENEWED) for handle in handles]
         renewals.renewed_index.extend([index for index, _ in renewed])
@@ -78,7 +78,9 @@ def encode_in_chunks(state: State) -> Iterator[bytes]:
     for batch in _batches(state.requests.items()):
         answers = [{"request_id": id_, "outcome": outcome(answer)} for id_, answer in batch]
         yield _encode_fields(requests=answers)
-    yield _encode_fields(seeded=state.seeded, history_groups=list(state.history))
+    yield _encode_fields(
+        groups_from_file=state.groups_from_file, history_groups=list(state.history)
+    )
     yield from _encode_records("appointments", Appointment, state.appointments.values())
     for drills in state.drills.values():
         yield from _encode_records("drills", Audit, drills)
@@ -154,11 +156,11 @@ def _state_from_proto(message: record_pb2.State) -> State:
             for handle, (index, sequence) in renewals
             if index != _NOT_RENEWED[0]
         },
-        closed_places=dict(decode_labels(message.closed_places)),
+        drained_places=dict(decode_labels(message.drained_places)),
         history={group: load_history(transitions) for group, transitions in history.items()},
         audit=tuple(map(codec(Audit).from_proto, message.audit)),
         requests={answer.request_id: outcome(answer.outcome) for answer in message.requests},
-        seeded=tuple(map(GroupName, message.seeded)),
+        groups_from_file=tuple(map(GroupName, message.groups_from_file)),
         drills=drills,
         appointments={
             record.id: record for record in map(codec(Appointment).from_proto, message.appointments)

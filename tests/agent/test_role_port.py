@@ -9,7 +9,7 @@ import pytest
 
 from coord.agent import role_port as port_module
 from coord.agent.health.condition import MemberCondition
-from coord.router.role_query import PORTS, Role, ask_role, role_port
+from coord.router.role_query import PORTS, ServerRole, ask_role, role_port
 from tools.polling import eventually
 
 NAME, IP = "payments/a", "127.0.0.1"
@@ -49,10 +49,10 @@ async def answering(address, **condition):
 @pytest.mark.parametrize(
     ("condition", "role"),
     [
-        ({"leader": True, "serving": True}, Role.PRIMARY),
-        ({"leader": True, "commits_wait": True}, Role.PRIMARY),
-        ({"leader": True}, Role.OTHER),
-        ({"standby": True}, Role.STANDBY),
+        ({"leader": True, "serving": True}, ServerRole.PRIMARY),
+        ({"leader": True, "commits_wait": True}, ServerRole.PRIMARY),
+        ({"leader": True}, ServerRole.OTHER),
+        ({"standby": True}, ServerRole.STANDBY),
     ],
 )
 async def test_the_answer_follows_the_members_condition(taken, member_port, condition, role):
@@ -64,7 +64,7 @@ async def test_the_answer_follows_the_members_condition(taken, member_port, cond
 async def test_a_member_with_a_host_name_answers_at_any_address(taken, member_port):
     taken.close()
     async with answering(f"db-a:{member_port}", standby=True):
-        assert await ask_role(NAME, f"127.0.1.1:{member_port}", 30) == Role.STANDBY
+        assert await ask_role(NAME, f"127.0.1.1:{member_port}", 30) == ServerRole.STANDBY
 
 
 async def test_other_datagrams_get_no_answer(taken, member_port):
@@ -75,7 +75,7 @@ async def test_other_datagrams_get_no_answer(taken, member_port):
             for datagram in (b"", NAME.encode(), bytes(5000)):
                 other.sendto(datagram, (IP, role_port(member_port)))
             assert await ask_role("payments/b", address, 0.05) is None
-            assert await ask_role(NAME, address, 30) == Role.STANDBY
+            assert await ask_role(NAME, address, 30) == ServerRole.STANDBY
             with pytest.raises(BlockingIOError):
                 other.recv(1, socket.MSG_DONTWAIT)
 
@@ -89,7 +89,7 @@ async def test_a_port_that_is_in_use_is_opened_when_it_is_free(
     async with answering(address, standby=True):
         assert await ask_role(NAME, address, 0.05) is None
         taken.close()
-        assert await eventually(lambda: ask_role(NAME, address, 0.05)) == Role.STANDBY
+        assert await eventually(lambda: ask_role(NAME, address, 0.05)) == ServerRole.STANDBY
     assert caplog.text.count("routers cannot ask") == 1
 
 
@@ -97,7 +97,7 @@ async def test_another_programs_answer_is_no_role(taken, member_port):
     taken.setblocking(False)
     asking = asyncio.create_task(ask_role(NAME, f"{IP}:{member_port}", 30))
     _, router = await asyncio.get_running_loop().sock_recvfrom(taken, 100)
-    taken.sendto(bytes(16) + Role.STANDBY.value, router)
+    taken.sendto(bytes(16) + ServerRole.STANDBY.value, router)
     assert await asking is None
 
 

@@ -19,7 +19,7 @@ import gc, signal
 def corrupt(*_):
     for one in gc.get_objects():
         if type(one).__name__ == "Replica":
-            one.state.closed_places["zone:nowhere"] = "a flipped bit"
+            one.state.drained_places["zone:nowhere"] = "a flipped bit"
 
 signal.signal(signal.SIGUSR1, corrupt)
 gc.freeze = lambda: None  # get_objects() omits frozen objects.

@@ -53,7 +53,9 @@ def test_groups_are_created_in_the_order_of_the_file_and_each_is_looked_up_once(
         bootstrap, sizes = lead(state, groups)
         assert Name.comparisons < 5 * count
         assert sizes == expected
-        assert list(state.groups) == list(state.seeded) == [group.name for group in groups]
+        assert (
+            list(state.groups) == list(state.groups_from_file) == [group.name for group in groups]
+        )
         assert not bootstrap.has_ready_group(state)
 
 
@@ -72,7 +74,7 @@ def test_groups_that_wait_for_a_level_hold_up_no_others_and_follow_when_it_comes
 def test_the_first_of_two_groups_with_one_name_counts():
     state, groups = State(), (Group(name="g", spec=GroupSpec(slots=2)), Group(name="g"))
     apply(state, 1, InitCluster(settings=SETTINGS, groups=groups))
-    assert (state.seeded, len(state.groups["g"].slots)) == (("g",), 2)
+    assert (state.groups_from_file, len(state.groups["g"].slots)) == (("g",), 2)
 
 
 @pytest.fixture

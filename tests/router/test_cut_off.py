@@ -8,7 +8,7 @@ import pytest
 
 from coord.api.v1 import admin_pb2
 from coord.daemon.local import LocalCluster
-from coord.router.role_query import Role, ask_role
+from coord.router.role_query import ServerRole, ask_role
 from tests.support.agent.group import AgentGroup
 from tests.support.cluster.failsafe import admin, group, until_ready
 from tests.support.link import Link
@@ -108,7 +108,10 @@ async def test_a_primary_in_failsafe_mode_keeps_its_callers_through_a_reload(tmp
                 return (await payments.a.status()).get("agent") not in (None, before["agent"])
 
             async def is_primary():
-                return await ask_role("payments/a", payments.service.address, 0.5) == Role.PRIMARY
+                return (
+                    await ask_role("payments/a", payments.service.address, 0.5)
+                    == ServerRole.PRIMARY
+                )
 
             await eventually(is_reloaded)
             await eventually(is_primary)

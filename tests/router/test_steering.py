@@ -18,7 +18,7 @@ from coord.router import logins, logins_reports, role_check, routes
 from coord.router import router as routers
 from coord.router.addresses import resolve_member
 from coord.router.logins_probe import Probe
-from coord.router.role_query import Role
+from coord.router.role_query import ServerRole
 from coord.router.router import Router, first_of
 from coord.router.settings import RouterSettings
 from coord.router.view import FILE, View
@@ -492,13 +492,13 @@ async def test_only_a_standby_loses_its_callers_and_only_a_primary_gets_them_bac
 ):
     async with routing(view(1, 1)) as (_, proxy):
         await proxy.until(A)
-        for agent.role in (None, Role.PRIMARY, Role.OTHER):
+        for agent.role in (None, ServerRole.PRIMARY, ServerRole.OTHER):
             await agent.until_asked()
         assert proxy.orders == [A]
-        for agent.role in (Role.STANDBY, None, Role.OTHER):
+        for agent.role in (ServerRole.STANDBY, None, ServerRole.OTHER):
             await agent.until_asked()
             assert proxy.orders == [A, "hold", "disconnect"]
-        agent.role = Role.PRIMARY
+        agent.role = ServerRole.PRIMARY
         await proxy.until("disconnect", A)
 
 
@@ -507,7 +507,12 @@ async def test_callers_stay_held_during_a_long_promotion(routing, agent, unheard
     monkeypatch.setattr(role_check, "monotonic_s", lambda: now_s[0])
     async with routing(view(1, 1)) as (_, proxy):
         await proxy.until(A)
-        for agent.role in (Role.STANDBY, Role.OTHER, Role.OTHER, Role.OTHER):
+        for agent.role in (
+            ServerRole.STANDBY,
+            ServerRole.OTHER,
+            ServerRole.OTHER,
+            ServerRole.OTHER,
+        ):
             now_s[0] += role_check.SILENCE_S / 2
             await agent.until_asked()
         assert proxy.orders == [A, "hold", "disconnect"]
@@ -519,7 +524,7 @@ async def test_an_agent_that_stays_silent_no_longer_holds_callers(
     monkeypatch.setattr(role_check, "SILENCE_S", 0.1)
     async with routing(view(1, 1)) as (_, proxy):
         await proxy.until(A)
-        agent.role = Role.STANDBY
+        agent.role = ServerRole.STANDBY
         await proxy.until("disconnect")
         agent.role = None
         await proxy.until("disconnect", A)
@@ -530,7 +535,7 @@ async def test_a_former_primary_gets_no_callers_when_the_nodes_return(
 ):
     async with routing(view(1, 1)) as (nodes, proxy):
         await proxy.until(A)
-        agent.role = Role.STANDBY
+        agent.role = ServerRole.STANDBY
         await proxy.until("disconnect")
         monkeypatch.setattr(role_check, "HEARD_S", 3600)
         nodes.on_new_leader()  # A report succeeds, but no watch has brought news yet.
@@ -547,7 +552,7 @@ async def test_a_router_that_starts_beside_a_cut_off_node_asks_before_it_sends(
     if is_remembered:
         async with routing(view(9, 1, A)):
             await until_saved(tmp_path, 1)
-    agent.role = Role.STANDBY
+    agent.role = ServerRole.STANDBY
     async with routing(takes_reports=False) as (nodes, proxy):
         nodes.on_view(view(10, 2, A))
         await eventually(lambda: "no longer primary" in caplog.text)
@@ -573,7 +578,7 @@ async def test_no_agent_is_asked_while_the_nodes_are_heard(routing, agent, monke
 
 
 async def test_the_read_port_sends_to_standbys_without_the_nodes(routing, agent, tmp_path):
-    agent.role = Role.STANDBY
+    agent.role = ServerRole.STANDBY
     async with routing(to="standbys", targets={A: "send"}):
         await eventually(lambda: A in (tmp_path / FILE).read_text(), ignoring=(OSError,))
     async with routing(to="standbys", takes_reports=False) as (_, proxy):

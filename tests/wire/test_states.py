@@ -80,11 +80,11 @@ def busy_state() -> State:
         sessions={Handle(9): second, Handle(3): first},
         handles={second.id: Handle(9), first.id: Handle(3)},
         renewed={Handle(9): (LogIndex(98), 2**64 - 1)},
-        closed_places={"zone:b": "power", "region:a": ""},
+        drained_places={"zone:b": "power", "region:a": ""},
         history={QUIET: (), PAYMENTS: (moved, replace(moved, index=LogIndex(71))), LEDGER: ()},
         audit=(Audit(index=LogIndex(5), at_ms=WallMs(7), action="pause"),),
         requests={"z": Outcome(error="NotFound"), "a": Outcome(term=Term(4))},
-        seeded=(PAYMENTS, LEDGER),
+        groups_from_file=(PAYMENTS, LEDGER),
         drills={LEDGER: (Audit(index=LogIndex(3), action="drill", target="ledger"),)},
         appointments={
             "9": Appointment(id="9", group=LEDGER),
@@ -105,7 +105,7 @@ def test_dictionary_order_is_preserved() -> None:
         "members",
         "sessions",
         "handles",
-        "closed_places",
+        "drained_places",
         "history",
         "requests",
     ):

@@ -35,12 +35,12 @@ def bootstrap(txn: Transaction, command: InitCluster) -> Outcome:
     state = txn.state
     if not state.settings.cluster_id:
         state.settings = command.settings
-    seeded = set(state.seeded)
+    known = set(state.groups_from_file)
     new: dict[GroupName, Group] = {}
     for group in command.groups:
-        if group.name not in seeded:
+        if group.name not in known:
             new.setdefault(group.name, group)
-    state.seeded += tuple(new)
+    state.groups_from_file += tuple(new)
     for group in new.values():
         invalid = validate_spec(group.spec, state.settings)
         if not (
@@ -96,7 +96,7 @@ def put_group(txn: Transaction, command: PutGroup) -> Outcome:
         )
     if problem := why_not_updatable(group, command.spec):
         return rejected("Conflict", problem)
-    update_group(txn, group, command.spec, spec_from_file(group, state.seeded))
+    update_group(txn, group, command.spec, spec_from_file(group, state.groups_from_file))
     txn.audit(command.actor, "group set", name)
     return Outcome(generation=group.generation + 1)
 
@@ -134,12 +134,12 @@ def why_not_updatable(group: Group, spec: GroupSpec) -> str:
     return ""
 
 
-def spec_from_file(group: Group, seeded: Collection[GroupName]) -> GroupSpec:
+def spec_from_file(group: Group, groups_from_file: Collection[GroupName]) -> GroupSpec:
     """The spec that a configuration file last gave the group. If that is unknown, every value that
     is not a default counts as set by a command."""
     if group.from_file is not None:
         return group.from_file
-    return group.spec if group.generation == 1 and group.name in seeded else GroupSpec()
+    return group.spec if group.generation == 1 and group.name in groups_from_file else GroupSpec()
 
 
 def update_group(txn: Transaction, group: Group, spec: GroupSpec, from_file: GroupSpec) -> None:
@@ -223,9 +223,9 @@ def set_drain(txn: Transaction, command: SetDrain) -> Outcome:
     action = "drain" if command.drained else "undrain"
     if command.place:
         if command.drained:
-            state.closed_places[command.place] = reason
+            state.drained_places[command.place] = reason
         else:
-            state.closed_places.pop(command.place, None)
+            state.drained_places.pop(command.place, None)
         txn.all_groups_changed()
         txn.audit(command.actor, action, command.place, command.reason or "done")
         return Outcome()

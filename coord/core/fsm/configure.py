@@ -33,8 +33,10 @@ def configure(txn: Transaction, command: Configure) -> Outcome:
     if rejection := _check_current(state, command) or _check_valid(state, command, new):
         return rejection
     state.settings = new
-    seeded = set(state.seeded)
-    state.seeded += tuple(group.name for group in command.groups if group.name not in seeded)
+    known = set(state.groups_from_file)
+    state.groups_from_file += tuple(
+        group.name for group in command.groups if group.name not in known
+    )
     for group in command.groups:
         _put_group(txn, group)
     changes = [

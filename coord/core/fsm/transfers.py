@@ -208,7 +208,7 @@ def why_ineligible_by_state(
     if restart is not None and restart.withdrawn == session.member:
         return "it is being restarted"
     if place := drained_place(state, session):
-        return f"{place.replace(':', ' ')} is drained ({state.closed_places[place]})"
+        return f"{place.replace(':', ' ')} is drained ({state.drained_places[place]})"
     if may_lack_data(state, session) and not as_promotable:
         if state.groups[session.group].heirs == UNKNOWN_HEIRS:
             return "it may lack commits made after the backup that coord was restored from"
@@ -273,9 +273,9 @@ def set_promotable(txn: Transaction, command: SetPromotable) -> Outcome:
 
 def drained_place(state: State, session: Session) -> str:
     """The session's zone or region (such as "zone:b") if it is drained, otherwise empty."""
-    if state.closed_places:
+    if state.drained_places:
         for place in (f"zone:{session.zone}", f"region:{session.region}"):
-            if place in state.closed_places:
+            if place in state.drained_places:
                 return place
     return ""
 

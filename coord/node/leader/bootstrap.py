@@ -74,8 +74,8 @@ class ClusterBootstrap:
         self._levels = levels
         self._missing = {group.name: group for group in groups}
         """The configured groups that were still to be created at the last `propose_due`."""
-        self._seeded_count = 0
-        """That many of `State.seeded`, which only grows, have been removed from `_missing`."""
+        self._created_count = 0
+        """That many of `State.groups_from_file`, which only grows, are no longer in `_missing`."""
         self._needed_level: int | None = None
         """From this feature level on, `propose_due` has a group to propose. None: it has none."""
         self._groups_proposed: tuple[Group, ...] = ()
@@ -94,9 +94,9 @@ class ClusterBootstrap:
         if is_incomplete and now_ms < deadline_ms:
             self._levels.propose_due(state, now_ms)
             return True
-        for name in state.seeded[self._seeded_count :]:
+        for name in state.groups_from_file[self._created_count :]:
             self._missing.pop(name, None)
-        self._seeded_count, new = len(state.seeded), self._missing.values()
+        self._created_count, new = len(state.groups_from_file), self._missing.values()
         # An older node would create a group without the settings that it does not know.
         allowed = (group for group in new if _level_of(group.spec) <= state.feature_level)
         ready = tuple(islice(allowed, GROUPS_PER_ENTRY))

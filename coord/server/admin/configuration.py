@@ -139,7 +139,7 @@ def _check_settings(new: Settings, current: Settings) -> None:
 def cluster_config(coordinator: Coordinator, *, with_leases: bool) -> ClusterConfig:
     """What is in effect according to this node's state. `with_leases` reads every session."""
     state = coordinator.state
-    seeded = set(state.seeded)
+    known = set(state.groups_from_file)
     longest = longest_lease(state) if with_leases else None
     return ClusterConfig(
         settings=state.settings,
@@ -147,7 +147,7 @@ def cluster_config(coordinator: Coordinator, *, with_leases: bool) -> ClusterCon
             name: ConfiguredGroup(
                 name=name,
                 spec=group.spec,
-                from_file=spec_from_file(group, seeded),
+                from_file=spec_from_file(group, known),
                 generation=group.generation,
             )
             for name, group in state.permanent_groups().items()

@@ -244,8 +244,8 @@ class Operations:
         state = self._coordinator.state
         repeated = common["request_id"] in state.requests
         place = f"{kind}:{name}"
-        full = len(state.closed_places) >= DRAINED_PLACES_MAX
-        if drained and full and place not in state.closed_places and not repeated:
+        full = len(state.drained_places) >= DRAINED_PLACES_MAX
+        if drained and full and place not in state.drained_places and not repeated:
             raise Conflict(
                 f"{DRAINED_PLACES_MAX} zones and regions are drained, the limit; undrain those "
                 f"that are no longer in use"

@@ -24,7 +24,7 @@ def for_each_spelling(state: State, request: Request) -> list[Request]:
     if isinstance(request, DrainRequest):
         stored = _places_of_members(state, kind)
     else:
-        stored = {one.partition(":")[2] for one in state.closed_places if one.startswith(kind)}
+        stored = {one.partition(":")[2] for one in state.drained_places if one.startswith(kind)}
     requests = [plain]
     for spelling in sorted(one for one in stored if one.strip() == name != one):
         requests.append(other := copy(plain))

@@ -500,7 +500,7 @@ class Audit(_message.Message):
     def __init__(self, index: _Optional[int] = ..., at_ms: _Optional[int] = ..., actor: _Optional[str] = ..., action: _Optional[str] = ..., target: _Optional[str] = ..., outcome: _Optional[str] = ..., previous: _Optional[bytes] = ...) -> None: ...
 
 class State(_message.Message):
-    __slots__ = ("settings", "applied", "digest", "highest_term", "last_handle", "groups", "members", "sessions", "renewed_index", "renewed_sequence", "closed_places", "history", "audit", "requests", "seeded", "history_groups", "appointments", "drills", "quiet_ms", "roster", "feature_level", "awaited", "receipt_key", "marks", "rollback", "addresses", "sites")
+    __slots__ = ("settings", "applied", "digest", "highest_term", "last_handle", "groups", "members", "sessions", "renewed_index", "renewed_sequence", "drained_places", "history", "audit", "requests", "groups_from_file", "history_groups", "appointments", "drills", "quiet_ms", "roster", "feature_level", "awaited", "receipt_key", "marks", "rollback", "addresses", "sites")
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -511,11 +511,11 @@ class State(_message.Message):
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     RENEWED_INDEX_FIELD_NUMBER: _ClassVar[int]
     RENEWED_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
-    CLOSED_PLACES_FIELD_NUMBER: _ClassVar[int]
+    DRAINED_PLACES_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     AUDIT_FIELD_NUMBER: _ClassVar[int]
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
-    SEEDED_FIELD_NUMBER: _ClassVar[int]
+    GROUPS_FROM_FILE_FIELD_NUMBER: _ClassVar[int]
     HISTORY_GROUPS_FIELD_NUMBER: _ClassVar[int]
     APPOINTMENTS_FIELD_NUMBER: _ClassVar[int]
     DRILLS_FIELD_NUMBER: _ClassVar[int]
@@ -538,11 +538,11 @@ class State(_message.Message):
     sessions: _containers.RepeatedCompositeFieldContainer[Session]
     renewed_index: _containers.RepeatedScalarFieldContainer[int]
     renewed_sequence: _containers.RepeatedScalarFieldContainer[int]
-    closed_places: _containers.RepeatedCompositeFieldContainer[Label]
+    drained_places: _containers.RepeatedCompositeFieldContainer[Label]
     history: _containers.RepeatedCompositeFieldContainer[Transition]
     audit: _containers.RepeatedCompositeFieldContainer[Audit]
-    requests: _containers.RepeatedCompositeFieldContainer[Answer]
-    seeded: _containers.RepeatedScalarFieldContainer[str]
+    requests: _containers.RepeatedCompositeFieldContainer[RequestOutcome]
+    groups_from_file: _containers.RepeatedScalarFieldContainer[str]
     history_groups: _containers.RepeatedScalarFieldContainer[str]
     appointments: _containers.RepeatedCompositeFieldContainer[Appointment]
     drills: _containers.RepeatedCompositeFieldContainer[Audit]
@@ -555,7 +555,7 @@ class State(_message.Message):
     rollback: Audit
     addresses: _containers.RepeatedScalarFieldContainer[str]
     sites: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, settings: _Optional[_Union[Settings, _Mapping]] = ..., applied: _Optional[int] = ..., digest: _Optional[bytes] = ..., highest_term: _Optional[int] = ..., last_handle: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., renewed_index: _Optional[_Iterable[int]] = ..., renewed_sequence: _Optional[_Iterable[int]] = ..., closed_places: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Transition, _Mapping]]] = ..., audit: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[Answer, _Mapping]]] = ..., seeded: _Optional[_Iterable[str]] = ..., history_groups: _Optional[_Iterable[str]] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., drills: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., quiet_ms: _Optional[int] = ..., roster: _Optional[_Union[Roster, _Mapping]] = ..., feature_level: _Optional[int] = ..., awaited: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., receipt_key: _Optional[bytes] = ..., marks: _Optional[bytes] = ..., rollback: _Optional[_Union[Audit, _Mapping]] = ..., addresses: _Optional[_Iterable[str]] = ..., sites: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, settings: _Optional[_Union[Settings, _Mapping]] = ..., applied: _Optional[int] = ..., digest: _Optional[bytes] = ..., highest_term: _Optional[int] = ..., last_handle: _Optional[int] = ..., groups: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., members: _Optional[_Iterable[_Union[GroupMembers, _Mapping]]] = ..., sessions: _Optional[_Iterable[_Union[Session, _Mapping]]] = ..., renewed_index: _Optional[_Iterable[int]] = ..., renewed_sequence: _Optional[_Iterable[int]] = ..., drained_places: _Optional[_Iterable[_Union[Label, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Transition, _Mapping]]] = ..., audit: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., requests: _Optional[_Iterable[_Union[RequestOutcome, _Mapping]]] = ..., groups_from_file: _Optional[_Iterable[str]] = ..., history_groups: _Optional[_Iterable[str]] = ..., appointments: _Optional[_Iterable[_Union[Appointment, _Mapping]]] = ..., drills: _Optional[_Iterable[_Union[Audit, _Mapping]]] = ..., quiet_ms: _Optional[int] = ..., roster: _Optional[_Union[Roster, _Mapping]] = ..., feature_level: _Optional[int] = ..., awaited: _Optional[_Iterable[_Union[Group, _Mapping]]] = ..., receipt_key: _Optional[bytes] = ..., marks: _Optional[bytes] = ..., rollback: _Optional[_Union[Audit, _Mapping]] = ..., addresses: _Optional[_Iterable[str]] = ..., sites: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Node(_message.Message):
     __slots__ = ("name", "role", "since", "incarnation", "peer", "api", "http", "zone")
@@ -597,7 +597,7 @@ class GroupMembers(_message.Message):
     members: _containers.RepeatedCompositeFieldContainer[Member]
     def __init__(self, group: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
-class Answer(_message.Message):
+class RequestOutcome(_message.Message):
     __slots__ = ("request_id", "outcome")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]

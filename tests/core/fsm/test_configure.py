@@ -81,7 +81,7 @@ def test_values_from_the_file_are_remembered_across_group_set():
     )
     cluster.apply(RaiseLevel(level=CONFIGURE_LEVEL))
     cluster.apply(PutGroup(request_id="r", name="g", spec=replace(spec, max_lag=1), generation=1))
-    assert spec_from_file(cluster.state.groups["g"], cluster.state.seeded) == spec
+    assert spec_from_file(cluster.state.groups["g"], cluster.state.groups_from_file) == spec
 
 
 def test_a_restore_waits_for_leases_that_were_allowed_after_the_backup(cluster):

@@ -143,9 +143,9 @@ async def test_draining_a_zone_lists_the_expected_moves(serving: Any) -> None:
             "orders: o1 -> no eligible member: it stays until there is one",
             "payments: p1 -> p2",
         ]
-        assert env.node.state.closed_places == {"zone:a": "power"}
+        assert env.node.state.drained_places == {"zone:a": "power"}
         await env.admin.Undrain(admin_pb2.UndrainRequest(zone="a"))
-        assert not env.node.state.closed_places
+        assert not env.node.state.drained_places
         stop_members(members)
 
 

@@ -22,9 +22,9 @@ async def test_a_drain_finds_a_place_whatever_its_outer_spaces(serving, kind, st
         response = await env.admin.Drain(request)
         assert list(response.moving) == ["payments: a -> b"]
         assert f"{kind}:Data Center 1" not in response.successor_warnings
-        assert set(env.node.state.closed_places) == {f"{kind}:Data Center 1", f"{kind}:{stored}"}
+        assert set(env.node.state.drained_places) == {f"{kind}:Data Center 1", f"{kind}:{stored}"}
         await env.admin.Undrain(UndrainRequest(**{kind: "Data Center 1"}, request_id="1"))
-        assert not env.node.state.closed_places
+        assert not env.node.state.drained_places
         stop_members(members)
 
 
@@ -35,7 +35,7 @@ async def test_a_place_without_members_is_drained_with_a_warning(serving):
         (warning,) = (await env.admin.Drain(DrainRequest(zone="wset"))).successor_warnings.values()
         assert "'wset' has no members" in warning
         assert "known zones: west" in warning
-        assert list(env.node.state.closed_places) == ["zone:wset"]
+        assert list(env.node.state.drained_places) == ["zone:wset"]
         stop_members(members)
 
 
@@ -51,7 +51,7 @@ async def test_no_primary_moves_to_another_spelling_of_the_place(serving, monkey
         submit, drained_before = node.submit, []
 
         async def record(command, **options):
-            drained_before.extend(node.state.closed_places)
+            drained_before.extend(node.state.drained_places)
             return await submit(command, **options)
 
         monkeypatch.setattr(node, "submit", record)
@@ -60,5 +60,5 @@ async def test_no_primary_moves_to_another_spelling_of_the_place(serving, monkey
         assert "a: zone west is drained" in (warning := response.successor_warnings["payments"])
         assert "b: zone west  is drained" in warning
         assert not drained_before, "the planner has acted on one spelling alone"
-        assert len(node.state.closed_places) == (0 if dry_run else 2)
+        assert len(node.state.drained_places) == (0 if dry_run else 2)
         stop_members(members)

@@ -194,7 +194,7 @@ async def test_concurrent_requests_cannot_exceed_the_cluster_s_slots(serving, mo
 
 async def test_drained_places_are_limited(serving):
     node = populated()
-    node.state.closed_places |= {f"zone:{n}": "gone" for n in range(operations.DRAINED_PLACES_MAX)}
+    node.state.drained_places |= {f"zone:{n}": "gone" for n in range(operations.DRAINED_PLACES_MAX)}
     async with serving(node) as env:
         await env.connect().join("g", "c", zone="z")
         request = request_for("Drain", group="", member="", zone="z")

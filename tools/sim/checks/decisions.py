@@ -145,7 +145,7 @@ def _certainly_eligible(view: LeaderView, group: Group, session: Session) -> boo
         and view.leases.silent_ms(session.handle) < session.ttl_ms / 2
         and not (session.nofailover or session.refused or session.capacity)
         and not member.passed_over_ms  # It ranks last after it has failed to serve.
-        and not (member.drained or member.removing or view.state.closed_places)
+        and not (member.drained or member.removing or view.state.drained_places)
         and (not group.heirs or session.member in group.heirs)
         and _is_confirmed_successor(group, session)
     )

@@ -156,5 +156,5 @@ def _exclusions(state: State, to: Session) -> Iterator[str]:
         yield "nofailover"
     if member.removing:
         yield "its removal"
-    if member.drained or state.closed_places.keys() & {f"zone:{to.zone}", f"region:{to.region}"}:
+    if member.drained or state.drained_places.keys() & {f"zone:{to.zone}", f"region:{to.region}"}:
         yield "being drained"

@@ -299,7 +299,7 @@ def undo_admin_changes(sim: FaultContext) -> None:
         settings = replace(state.settings, lease_max_ms=sim.options.settings.lease_max_ms)
         request_id = sim.request_id("configure")
         submit(sim, Configure(request_id=request_id, settings=settings, previous=state.settings))
-    for place in state.closed_places:
+    for place in state.drained_places:
         submit(sim, SetDrain(request_id=sim.request_id("undrain"), place=place, drained=False))
     for plan in sim.options.groups:
         group = state.groups.get(plan.name)

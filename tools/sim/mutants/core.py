@@ -215,7 +215,7 @@ def drained_are_eligible(patches: Patches) -> None:
             for group, by_name in state.members.items()
         }
         undrained = state.copy()
-        undrained.members, undrained.closed_places = dict(members), {}
+        undrained.members, undrained.drained_places = dict(members), {}
         return original(undrained, *args, **kwargs)
 
     patches.wrap(transfers, "why_ineligible_by_state", ignore_drains)
