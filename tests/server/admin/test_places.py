@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from coord.api.v1.admin_pb2 import DrainRequest, UndrainRequest
+from coord.core.commands import SetDrain
 from tests.support.server.members import join, stop_members
 
 
@@ -51,7 +52,8 @@ async def test_no_primary_moves_to_another_spelling_of_the_place(serving, monkey
         submit, drained_before = node.submit, []
 
         async def record(command, **options):
-            drained_before.extend(node.state.drained_places)
+            if isinstance(command, SetDrain):
+                drained_before.extend(node.state.drained_places)
             return await submit(command, **options)
 
         monkeypatch.setattr(node, "submit", record)
