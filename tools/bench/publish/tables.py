@@ -263,37 +263,34 @@ def format_headline(records: Records) -> str:
     return f"{table}\n\nMeasured with coord {versions}." if versions else table
 
 
+def name_release(records: Records, part: str) -> str:
+    return f"coord {records[part]['versions']['coord']}" if part in records else "coord"
+
+
 def format_beside_etcd(records: Records) -> str:
+    """Two sentences for the README."""
     systems, failovers = ("coord", "etcd"), get(records, "failovers", "same_lease")
     lease = failovers.get("coord", {}).get("lease", MISSING)
-    times_ms = (failovers.get(name, {}).get("failover_leader_ms") for name in systems)
-    writes_ms = (get(records, "writes-tls", name, "write_p50_ms") for name in systems)
-    nodes: Result = next(reversed(get(records, "cost", "30").values()), {})
-    cpu = (show(nodes.get(f"{name}_percent")) for name in systems)
-    return format_rows(
-        [
-            ["Median", *systems],
-            [
-                f"Failover if the primary and the Raft leader crash, lease {lease}",
-                *(show(one, "s", 0.001) for one in times_ms),
-            ],
-            ["A write to the cluster", *(show(one, "ms") for one in writes_ms)],
-            ["The nodes' CPU time with 30 members, in % of a core", *cpu],
-        ]
+    times = [show(failovers.get(one, {}).get("failover_leader_ms"), "s", 0.001) for one in systems]
+    writes = [show(get(records, "writes-tls", one, "write_p50_ms"), "ms") for one in systems]
+    return (
+        f"If the primary and the Raft leader crash together, a failover at a lease of {lease} "
+        f"takes {times[0]} with {name_release(records, 'failovers')}, and {times[1]} with etcd. "
+        f"A write to the cluster takes {writes[0]}, and {writes[1]} with etcd."
     )
 
 
 def format_beside_patroni(records: Records) -> str:
+    """Two sentences for the README."""
     newest: Result = next(reversed(get(records, "cost-hosts", "host_postgres").values()), {})
-    rows = {
-        "percent": "CPU time with the server, in % of a core",
-        "node_percent": "Of that, the node or etcd",
-        "without_server_mb": "Memory without the server, in MB",
-    }
-    lines = [["One of three hosts, at rest", "coord", "Patroni and etcd"]]
-    for key, title in rows.items():
-        lines.append([title, *(show(newest.get(f"{side}_{key}")) for side in ("coord", "peer"))])
-    return format_rows(lines)
+    sides = ("coord", "peer")
+    cpu = [show(newest.get(f"{side}_percent"), "%") for side in sides]
+    memory = [show(newest.get(f"{side}_without_server_mb"), "MB") for side in sides]
+    return (
+        f"At rest, a host with PostgreSQL and {name_release(records, 'cost-hosts')} takes {cpu[0]} "
+        f"of a core, and {memory[0]} beyond the server's memory. With tuned Patroni, etcd and "
+        f"HAProxy, it takes {cpu[1]} and {memory[1]}."
+    )
 
 
 TABLES: Mapping[str, Callable[[Records], str]] = {
