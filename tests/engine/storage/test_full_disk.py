@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("namespaces")]
 SETUP = """
 import contextlib, errno, os, sys
 from coord.engine.storage import journal as module
-from coord.engine.storage.snapshot import Snapshot, SnapshotStore
+from coord.engine.storage.snapshot import SnapshotStore, StoredSnapshot
 from coord.errors import StorageError
 from coord.system import SystemDisk
 
@@ -34,7 +34,7 @@ def write(count, before_each=lambda: None):
 
 def save(size):
     try:
-        SnapshotStore(disk).save(Snapshot(1, 1, 0, 0, b"", bytes(size)))
+        SnapshotStore(disk).save(StoredSnapshot(1, 1, 0, 0, b"", bytes(size)))
     except StorageError:
         return False
     return True
