@@ -1,5 +1,6 @@
 """Work that does not stop ends, with its process and children, before a successor can start."""
 
+import math
 import os
 import re
 import signal
@@ -101,8 +102,8 @@ def test_the_process_ends_after_the_release_timeout(threaded_cluster, start, sou
     program = start(source)
     program.expect("step")
     assert re.search(f"{named}.* release timeout of 100 ms", program.terminate(70))
-    assert last_step_s(program)
-    assert not threaded_cluster.vacated_s
+    # Between the kill of a child and its own exit, the process may still release the slot.
+    assert last_step_s(program) < min(threaded_cluster.vacated_s, default=math.inf)
 
 
 @pytest.mark.parametrize(
