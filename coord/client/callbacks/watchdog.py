@@ -76,12 +76,16 @@ def exit_with_children(status: int) -> NoReturn:
     def kill_children() -> set[Process]:
         return kill_trees(descendants([os.getpid()]) + watchdog.processes())
 
-    try:
-        with suppress(BaseException):
-            replace_process(status, kill_children)
-        kill_children()
-    finally:
-        os._exit(status)
+    def exit_now() -> NoReturn:
+        try:
+            kill_children()
+        finally:
+            os._exit(status)
+
+    with suppress(BaseException):
+        atexit.register(exit_now)  # Once its children are dead, the program may end first.
+        replace_process(status, kill_children)
+    exit_now()
 
 
 @dataclass(slots=True)

@@ -46,6 +46,7 @@ def run_sync(work):
 IN_THREAD = "run(lambda _: asyncio.to_thread(steps))"
 IN_PROCESS_POOL = "run(lambda _: asyncio.wrap_future(ProcessPoolExecutor(1).submit(steps)))"
 IN_CHILD = "run_sync(lambda grant, stop: fork(steps).join())"
+SLOW_EXEC = "os.execv = lambda *_: time.sleep(600)\n"
 IN_FORKSERVER = """
 async def work(_):
     fork(steps, "forkserver")
@@ -93,6 +94,7 @@ def last_step_s(program):
     [
         pytest.param(IN_THREAD, "the job steps", id="thread"),
         pytest.param(IN_CHILD, "process", id="child"),
+        pytest.param(SLOW_EXEC + IN_CHILD, "process", id="child, and the program ends first"),
         pytest.param(IN_FORKSERVER, "process", id="child of a fork server"),
         pytest.param(ON_DEMOTE_HANGS, "on_demote", id="on_demote"),
     ],
