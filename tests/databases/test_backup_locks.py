@@ -25,7 +25,7 @@ def test_a_table_can_be_changed_while_the_link_is_stopped(make_cluster, database
     )
     changes = {
         "/opt/coord/bin/python": sys.executable,
-        "--format=custom": "--format=custom --compress=0",
+        "--no-subscriptions": "--compress=0",
         "= 8 << 20": "= 1 << 16",
     }
     limit = "SET lock_timeout = '25s'" if postgres else "SET lock_wait_timeout = 25"
