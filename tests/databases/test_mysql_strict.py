@@ -97,7 +97,7 @@ def test_members_that_cannot_confirm_do_not_stay_on_the_list(make_cluster):
     cluster.bootstrap(a, b)
     c.start()
     wait_for(c.replicating)
-    for host in (c, b, a):
+    for host in (a, b, c):  # A strict standby that has seen commits without a wait lists all.
         reload_as(host, "strict")
     wait_for(lambda: cluster.promotable() == [a.name, b.name])
     c.crash()
