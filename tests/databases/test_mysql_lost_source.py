@@ -34,7 +34,7 @@ def test_a_login_outlasts_a_silent_server_but_not_its_host(monkeypatch):
 
 @pytest.mark.databases(matrix=["mariadb", "mysql"])
 def test_a_clone_ends_when_its_source_is_lost(make_cluster):
-    cluster = make_cluster(lease="20s")
+    cluster = make_cluster(lease="60s")  # At its end, the kernel would kill the stopped server.
     a, b, _ = cluster.hosts
     cluster.bootstrap(a)
     server = int((a.data / "server.pid").read_text())
@@ -55,6 +55,7 @@ def test_a_clone_ends_when_its_source_is_lost(make_cluster):
         if cluster.database == "mysql":  # Connections that it has not accepted yet still answer.
             os.kill(server, signal.SIGCONT)
         wait_for(lambda: "cloning failed" in b.log(), timeout=2 * login.LOST_S)
+        assert "reset by peer" not in b.log()
 
 
 def children(host):
