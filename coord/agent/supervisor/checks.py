@@ -44,6 +44,8 @@ class CheckState:
 
 
 class CheckResults:
+    """The recent results of one member's checks, with a state for each rule."""
+
     def __init__(self, rules: Mapping[str, CheckRule]) -> None:
         self._rules = rules
         self._of_program = [name for name, rule in rules.items() if not rule.host]

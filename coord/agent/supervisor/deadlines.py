@@ -12,6 +12,8 @@ MARGIN_MS = 50
 
 
 class Deadlines:
+    """The stop and kill deadlines of one member's program."""
+
     def __init__(
         self, stop_timeout_ms: int, last_interruption: Callable[[], Interruption | None]
     ) -> None:

@@ -20,6 +20,8 @@ BACKOFF_MS, BACKOFF_MAX_MS = 30_000, 120_000
 
 
 class RestartBudget:
+    """The count of a program's consecutive failures, and the delay that follows from it."""
+
     def __init__(self, rules: Rules) -> None:
         self._rules = rules
         self.failures = 0

@@ -17,7 +17,7 @@ from coord.wire.restarts import encode_status
 
 @dataclass(eq=False)
 class HeartbeatBuilder:
-    """One for each runner. It sends nothing."""
+    """Builds the heartbeats of one runner. It sends nothing."""
 
     tracker: LeaseTracker
     clock: Clock

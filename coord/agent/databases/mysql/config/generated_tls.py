@@ -33,7 +33,7 @@ def _generates_its_own(settings: ServerSettings) -> bool:
 
 @lru_cache(maxsize=4)
 def _read_version(server: Path, _changed_ns: int) -> tuple[int, ...]:
-    """Empty if it is not known. Asking takes 50 ms of CPU time."""
+    """The major and minor version, or nothing. It is cached, because asking takes 50 ms of CPU."""
     command = (server, "--no-defaults", "--version")
     done = subprocess.run(command, capture_output=True, timeout=TOOL_TIMEOUT_S, check=True)
     version = re.search(rb" Ver (\d+)\.(\d+)", done.stdout)
