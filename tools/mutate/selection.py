@@ -57,6 +57,8 @@ class _Recorder:
     def __init__(self, root: Path, sources: list[str]) -> None:
         include = [str(root / source) for source in sources]
         self.coverage = coverage.Coverage(data_file=None, config_file=False, include=include)
+        # The default core from Python 3.14 on records only the first test that runs a line.
+        self.coverage.set_option("run:core", "ctrace")
         self.times_s: dict[str, tuple[float, float]] = {}
         self.failed: list[str] = []
 
