@@ -94,6 +94,15 @@ def test_since_selects_the_changed_lines(project):
     assert re.findall(r"leases.py:(\w+):", output) == ["untested"]
 
 
+def test_a_mutant_runs_against_every_test_that_executes_its_line(project):
+    tests = "from coord.core.leases import is_over\n"
+    tests += "def test_after_the_end(): assert is_over(2, 1)\n"
+    tests += "def test_at_the_end(): assert is_over(1, 1)\n"
+    (project / "tests/core/test_a.py").write_text(tests)
+    output = mutate(project, "coord/core/leases.py:is_over", "--quick").stdout
+    assert "is_over:1 by tests/core/test_a.py::test_at_the_end\n" in output
+
+
 @pytest.mark.parametrize("mode", [(), ("--quick",)])
 def test_a_hang_is_a_detection_a_flaky_failure_is_none_and_a_broken_test_is_an_error(project, mode):
     before = {path: path.stat().st_mtime_ns for path in project.rglob("*")}
