@@ -1,9 +1,7 @@
 """The supervisor's rules, with a manual clock."""
 
-import json
 import random
 from itertools import pairwise
-from typing import Any
 
 import pytest
 
@@ -13,7 +11,6 @@ from coord.agent.supervisor.actions import (
     Interrupt,
     ReportHealth,
     RoleChange,
-    SetKillDeadline,
     Start,
     StepDown,
     Stop,
@@ -23,78 +20,8 @@ from coord.agent.supervisor.actions import (
 from coord.agent.supervisor.failures import ExitCause
 from coord.agent.supervisor.machine import RETURN_MS, Supervisor
 from coord.agent.supervisor.settings import ADDRESS_CHECK, CheckRule, Rules
-from coord.agent.supervisor.state import Phase, SupervisorHandoff
-
-LEASE_MS = 3000
-FIRST, SECOND = AgentGrant(0, 1), AgentGrant(0, 2)
-
-
-class Harness:
-    """Feeds events to a supervisor, simulates its program and records the actions."""
-
-    def __init__(self, **rules: Any) -> None:
-        self.supervisor = Supervisor(Rules(**rules))
-        self.now = 1_000_000
-        self.kill_at_ms: int | None = None
-        self.alive = False
-        self.stopping = False
-        self.done: list[Any] = []
-        self.do("joined")
-
-    def do(self, event: str, *arguments: Any, **keywords: Any) -> list[Any]:
-        """Delivers an event. Returns its actions, without deadlines, reports and logs."""
-        actions = getattr(self.supervisor, event)(self.now, *arguments, **keywords)
-        for action in actions:
-            match action:
-                case SetKillDeadline(at_ms):
-                    self.kill_at_ms = at_ms
-                case Start(grant):
-                    assert not self.alive, "never two programs"
-                    assert grant is None or self.kill_at_ms is not None, (
-                        "no work without a kill deadline"
-                    )
-                    self.alive = True
-                case Stop():
-                    self.stopping = True
-        self.done += actions
-        return [a for a in actions if isinstance(a, Start | Stop | ChangeRole | Stopped | StepDown)]
-
-    def renew(self) -> list[Any]:
-        return self.do("renewed", left_ms=LEASE_MS, lease_ms=LEASE_MS)
-
-    def exit(self, result: str = "killed by SIGKILL") -> list[Any]:
-        self.alive = self.stopping = False
-        return self.do("exited", result)
-
-    def wait(self, ms: int) -> list[Any]:
-        self.now += ms
-        return self.do("tick")
-
-
-def primary(**rules: Any) -> Harness:
-    """A harness whose program runs as primary."""
-    harness = Harness(**rules)
-    if harness.alive:
-        harness.do("started")
-    harness.renew()
-    harness.do("promoted", FIRST)
-    if not rules.get("always", True):
-        harness.do("started")
-    while harness.supervisor.change is not None:
-        harness.do("role_change_finished", True)
-    assert harness.supervisor.role == "primary" or rules.get("checks")
-    return harness
-
-
-def resumed(harness: Harness) -> Supervisor:
-    """The next agent's supervisor, restored from this one's handoff state."""
-    handoff = harness.supervisor.handoff()
-    assert handoff is not None
-    successor = Supervisor(harness.supervisor.rules)
-    saved = SupervisorHandoff.from_json(json.loads(json.dumps(handoff.to_json())))
-    successor.resume(harness.now, saved, left_ms=LEASE_MS, lease_ms=LEASE_MS)
-    assert successor.handoff() == handoff  # In case this agent dies at once, too.
-    return successor
+from coord.agent.supervisor.state import Phase
+from tests.support.agent.supervisor import FIRST, LEASE_MS, SECOND, Harness, primary, resumed
 
 
 def test_a_host_check_does_not_promote_a_program_that_has_not_started() -> None:
@@ -913,3 +840,104 @@ def test_a_renewal_does_not_save_a_program_that_has_outlived_its_lease(waited_ms
     harness.exit()
     assert harness.do("promoted", SECOND) == [Start(SECOND)]
     assert harness.kill_at_ms == before + waited_ms
+
+
+@pytest.mark.parametrize("waited_ms", [1000, LEASE_MS], ids=["planned move", "lease ran out"])
+def test_the_next_agent_extends_an_inherited_kill_deadline_only_before_it_has_passed(waited_ms):
+    harness = primary(always=False)
+    before = harness.kill_at_ms
+    harness.supervisor = resumed(harness)
+    harness.do("joined")
+    harness.now += waited_ms
+    harness.renew()
+    assert harness.kill_at_ms == (before + waited_ms if waited_ms < LEASE_MS else before)
+
+
+@pytest.mark.parametrize("finished", [True, False])
+def test_the_next_agent_stops_a_demoted_program_only_if_on_promote_had_not_finished(finished):
+    harness = Harness(role_changes=frozenset({RoleChange.PROMOTE, RoleChange.DEMOTE}))
+    harness.do("started")
+    harness.renew()
+    harness.do("promoted", FIRST)
+    if finished:
+        harness.do("role_change_finished", True)
+    harness.supervisor = resumed(harness)
+    assert harness.do("demoted", FIRST) == [ChangeRole(RoleChange.DEMOTE, FIRST)]
+    actions = harness.do("role_change_finished", True)
+    assert [type(action) for action in actions] == [Stopped if finished else Stop]
+
+
+def test_a_program_that_is_not_ready_is_stopped_although_it_has_on_demote():
+    """It was started as primary, and may not have heard on_demote."""
+    harness = primary(role_changes=frozenset({RoleChange.DEMOTE}))
+    assert harness.exit() == [Start(FIRST)]
+    assert harness.do("demoted", FIRST) == [ChangeRole(RoleChange.DEMOTE, FIRST)]
+    assert harness.do("role_change_finished", True) == [Stop("it is no longer primary")]
+    assert harness.exit() == [Stopped(), Start(None)]
+
+
+def test_a_host_check_that_passes_does_not_revive_a_program_that_is_stopping():
+    checks = {"gateway": CheckRule(host=True)}
+    harness = primary(checks=checks, role_changes=frozenset({RoleChange.PROMOTE}))
+    assert harness.do("restart", "to rewind") == [Stop("to rewind")]
+    assert harness.wait(1000) + harness.do("checked", "gateway", True) == []
+    assert harness.supervisor.phase == Phase.STOPPING
+    assert not harness.supervisor.serves(harness.now)
+
+
+def test_a_member_steps_down_once_however_long_a_host_check_fails():
+    harness = primary(checks={"gateway": CheckRule(fall=1, host=True)})
+    assert harness.do("checked", "gateway", False, "no answer") == [StepDown(0)]
+    assert harness.do("checked", "gateway", False, "no answer") == []
+    assert reports(harness) == [False]
+
+
+def test_on_standby_runs_without_a_primary_and_again_for_each_new_one():
+    harness = Harness(role_changes=frozenset(RoleChange))
+    assert harness.do("started") == [ChangeRole(RoleChange.STANDBY, None)]
+    for owner in "bc":
+        assert harness.do("role_change_finished", True) == []
+        assert harness.do("follow", owner) == [ChangeRole(RoleChange.STANDBY, None)]
+
+
+@pytest.mark.parametrize("event", [("leave",), ("restart", "to rewind"), ("exited", "exit code 1")])
+def test_on_standby_is_interrupted_when_the_agent_or_the_program_stops(event):
+    harness = following()
+    harness.alive = False
+    harness.do(*event)
+    assert harness.done.count(Interrupt()) == 1
+
+
+def test_an_address_that_was_removed_late_in_the_lease_delays_the_move_only_until_it_is_gone():
+    harness = with_address(always=False)
+    harness.wait(LEASE_MS * 3 // 4)
+    assert Stopped() not in harness.do("demoted", FIRST) + harness.exit()
+    assert harness.do("addresses_removed") == [Stopped()]
+
+
+@pytest.mark.parametrize("host", [True, False])
+def test_the_next_agent_keeps_a_failure_that_a_pause_tolerates(host):
+    harness = primary(checks={"it": CheckRule(fall=2, host=host), "other": CheckRule()})
+    for name, passed in (("other", True), ("it", True)):
+        harness.do("checked", name, passed)
+    harness.do("set_paused", True)
+    for _ in range(2):
+        harness.do("checked", "it", False, "status 500")
+    harness.supervisor = supervisor = resumed(harness)
+    assert harness.do("promoted", FIRST) + harness.do("joined") == []
+    assert supervisor.not_serving == "check 'it' failed 2 times: status 500"
+    assert not supervisor.serves(harness.now)
+    assert harness.do("set_paused", False) == []
+    assert [type(one) for one in harness.do("checked", "it", False)] == [StepDown if host else Stop]
+
+
+def test_the_next_agent_of_a_paused_group_acts_on_no_failed_check():
+    harness = primary(checks={"it": CheckRule(fall=1)})
+    harness.do("checked", "it", True)
+    harness.do("set_paused", True)
+    harness.supervisor = resumed(harness)
+    harness.do("promoted", FIRST)
+    harness.do("joined")
+    assert harness.do("checked", "it", False, "status 500") == []
+    harness.do("checked", "it", True)
+    assert harness.supervisor.serves(harness.now)
