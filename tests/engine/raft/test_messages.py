@@ -266,6 +266,24 @@ def test_a_transfer_goes_to_the_furthest_peer_once_it_has_every_entry(leader):
     assert not leader.engine.transfer_leadership("n2")
 
 
+@pytest.mark.parametrize(("ahead", "behind"), [("n2", "n3"), ("n3", "n2")])
+def test_a_transfer_goes_to_the_peer_with_the_longest_log_whatever_its_name(leader, ahead, behind):
+    leader.ack(2, behind)
+    leader.ack(3, ahead)
+    assert leader.engine.transfer_leadership()
+    ready = leader.ack(3, behind)
+    assert [peer for peer, message in ready.outbox if message.HasField("timeout_now")] == [ahead]
+
+
+def test_a_transfer_passes_over_a_longer_log_that_is_not_connected(leader):
+    leader.ack(2, "n3")
+    leader.ack(3)
+    leader.engine.disconnected("n2")
+    leader.step()
+    assert leader.engine.transfer_leadership()
+    assert sent(leader.ack(3, "n3"), "timeout_now", "n3")
+
+
 def test_of_two_concurrent_changes_of_nodes_the_second_is_dropped(leader):
     leader.ack(3)
     leader.ack(3, "n3")
