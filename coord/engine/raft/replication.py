@@ -498,20 +498,16 @@ class Replicator:
         self.transferee = None
         self.ready.appended.append(no_op)
 
-    def transfer_leadership(self, to: NodeName | None) -> bool:
-        """Chooses the transferee; later steps carry out the transfer. False: no peer qualifies."""
-        if not self.core.is_leader():
+    def transfer_leadership(self, to: NodeName) -> bool:
+        """Names the transferee; later steps carry out the transfer. False: it does not qualify."""
+        if not (
+            self.core.is_leader()
+            and to in self._recent(self.membership.voters, self._reply_timeout_s())
+            and self.core.is_connected(to)
+            and self.core.match_index(to) >= self.journal.first_index
+        ):
             return False
-        eligible = [
-            peer
-            for peer in self._recent(self.membership.voters, self._reply_timeout_s())
-            if to in (None, peer)
-            and self.core.is_connected(peer)
-            and self.core.match_index(peer) >= self.journal.first_index
-        ]
-        if not eligible:
-            return False
-        self.start_transfer(max(eligible, key=lambda peer: (self.core.match_index(peer), peer)))
+        self.start_transfer(to)
         return True
 
     def start_transfer(self, peer: NodeName) -> None:
