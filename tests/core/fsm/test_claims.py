@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from coord.core import invariants
 from coord.core.claims import claimable, is_unknown_alias
 from coord.core.commands import Claim, RaiseLevel
 from coord.core.events import GroupChanged
@@ -36,6 +37,9 @@ def test_the_session_begins_again_with_only_its_own_slots(cluster):
     )
     assert (cluster.owners(), cluster.state.requests["r"].handle) == (owners, old.handle + 1)
     assert not is_unknown_alias(cluster.state, ALIAS)
+    assert old.handle not in cluster.state.sessions
+    assert ID not in cluster.state.handles
+    assert invariants.check(cluster.state) == []
 
 
 def test_a_session_that_has_registered_for_failsafe_mode_cannot_be_claimed(cluster):

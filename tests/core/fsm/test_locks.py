@@ -191,6 +191,14 @@ def test_a_pause_or_a_drained_zone_keeps_callers_out():
     assert cluster.attempt("b") == ""
 
 
+@pytest.mark.parametrize(("max_lag", "progress"), [(0, 7), (100, 0), (100, 7)])
+def test_max_lag_keeps_callers_out_only_once_an_owner_has_reported_progress(max_lag, progress):
+    cluster = Locks(max_lag=max_lag)
+    groups = cluster.state.groups
+    groups[cluster.group] = replace(groups[cluster.group], progress=progress)
+    assert ("max_lag" in cluster.attempt("a")) == bool(max_lag and progress)
+
+
 def test_the_id_of_the_last_holder_gives_no_precedence():
     cluster = Locks()
     cluster.wait("a", "b")

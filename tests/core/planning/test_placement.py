@@ -50,3 +50,8 @@ def test_moving_the_surplus_once_is_enough(recipients, owned):
         slots_of[source].remove(moved)
         slots_of[to].append(moved)
     assert rebalance(slots_of, recipients) == []
+
+
+def test_a_member_above_its_capacity_gives_up_even_a_single_slot():
+    recipients = [Recipient(Handle(1), 100, 1), Recipient(Handle(2), 100, 0)]
+    assert rebalance({1: [0, 1], 2: [2]}, recipients) == [(1, 2)]

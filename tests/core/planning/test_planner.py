@@ -369,6 +369,24 @@ def test_a_member_in_its_starting_grace_is_taken_only_if_there_is_no_other(clust
     assert cluster.primary() == "b"
 
 
+def test_a_new_leader_takes_the_starting_grace_from_the_time_in_the_log(cluster):
+    cluster.create(start_grace_ms=5000)
+    for member, age_ms in (("a", 5000), ("b", 4999)):
+        at_ms = cluster.view.wall_ms - age_ms
+        cluster.apply(replace(cluster.opening(member), at_ms=at_ms))
+    cluster.opened_ms.clear()
+    candidates = cluster.view.candidates(cluster.state.groups[cluster.group])
+    assert [one.in_start_grace for one in candidates] == [False, True]
+
+
+def test_nobody_is_chosen_during_the_quiet_period_after_a_restore(pair):
+    pair.state.quiet_ms = 700
+    group, ended = pair.state.groups[pair.group], {pair.session("a").handle}
+    choice = choose(pair.view, group, {0: Cause.CLOSED}, ended=ended)
+    assert not choice.grants
+    assert "leases must expire first" in choice.waiting
+
+
 # ---- explaining ----
 
 

@@ -158,3 +158,15 @@ def test_a_drain_waits_for_a_report_of_the_lag_from_after_its_start(cluster):
     assert release(cluster) is None
     cluster.advance_ms(3000, alive="ab")
     assert release(cluster) is not None
+
+
+def test_failback_without_a_reported_lag_waits_for_the_progress_that_another_standby_had(cluster):
+    with_two_standbys(cluster, priority=9, failback=Failback.WHEN_HEALTHY, failback_hold_ms=500)
+    cluster.report("b", progress=5)
+    cluster.report("c", progress=6)
+    cluster.advance_ms(700, alive="abc")
+    assert release(cluster) is None
+    cluster.report("b", progress=6)
+    cluster.report("c", progress=7)
+    cluster.advance_ms(300, alive="abc")
+    assert release(cluster).to == "b"

@@ -310,6 +310,17 @@ def test_the_hold_starts_when_the_limit_of_a_former_primary_has_passed(cluster):
     assert plan_exactly_at(cluster, 1010 + 5050 + 400)[0].grants[0].to == handle
 
 
+def test_a_new_leader_counts_a_wait_that_a_snapshot_has_changed_from_its_election(cluster):
+    failsafe_primary(cluster)
+    cluster.apply(*plan(cluster, 1010))
+    assert plan(cluster, 2000) == []
+    group = cluster.state.groups["payments"]
+    changed = replace(group.failsafe, former_wait_ms=3000)
+    cluster.state.groups["payments"] = replace(group, failsafe=changed)
+    cluster.restart_planner()
+    assert plan_exactly_at(cluster, 2000 + 3000) == [c.EndFailsafeWait(group="payments", term=1)]
+
+
 def test_the_record_of_several_grants_describes_the_slot_that_changed_its_owner(cluster):
     cluster.create(slots=2)
     group = cluster.state.groups["payments"]
