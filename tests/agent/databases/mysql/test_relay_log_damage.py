@@ -1,7 +1,6 @@
 """Which unreadable parts of a relay log are its torn end, and which are damage."""
 
 import struct
-import zlib
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -11,19 +10,8 @@ from coord.agent.databases.mysql.config.layout import Log
 from coord.agent.databases.mysql.server.relay_log_damage import find_damage, mark_gaps, repair_index
 from coord.agent.databases.mysql.server.relay_logs import unapplied
 from coord.errors import StorageError
+from tests.support.agent.relay_logs import NEW, event, transaction
 
-
-def event(kind, body):
-    content = struct.pack("<IBIIIH", 7, kind, 1, 19 + len(body) + 4, 0, 0) + body
-    return content + struct.pack("<I", zlib.crc32(content))
-
-
-def transaction(number):
-    begin = event(162, struct.pack("<QIB", number, 0, 0))
-    return begin + event(23, b"row " * 100) + event(16, b"x" * 8)
-
-
-NEW = b"\xfebin" + event(15, b"f" * 228 + b"\1")
 LOG = NEW + b"".join(map(transaction, (1, 2, 3)))
 SECOND = len(NEW + transaction(1))
 NEXT = transaction(4)

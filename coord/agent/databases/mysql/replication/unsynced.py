@@ -54,8 +54,9 @@ async def update(context: Context, own: ServerState) -> None:
         server.mark(Flag.UNSYNCED)
     elif server.marked(Flag.UNSYNCED) and not (context.tracker.unproven or _at_risk(own)):
         await asyncio.to_thread(_sync_files, server.relay_log())
-        server.mark(Flag.UNSYNCED, on=False)
-        log.info("all that it has acknowledged is on its disk")
+        if not context.tracker.unproven:  # It may have given up its relay log meanwhile.
+            server.mark(Flag.UNSYNCED, on=False)
+            log.info("all that it has acknowledged is on its disk")
     if own.unproven != (unproven := context.tracker.unproven):
         await server.query(context.control.set_note(UNPROVEN, on=unproven))
 
