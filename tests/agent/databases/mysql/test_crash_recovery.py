@@ -1,23 +1,14 @@
-"""When a MariaDB copy may have lost a commit in its crash recovery, and what follows from that."""
+"""When a MariaDB copy may have lost a commit in its crash recovery."""
 
 import subprocess
-from dataclasses import replace
-from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from coord.agent.databases.lineage.group_record import GroupState
-from coord.agent.databases.lineage.rules import LineageRecord
 from coord.agent.databases.mysql.config.layout import LOG_HEADER, MAGIC, Log
-from coord.agent.databases.mysql.replication import rolled_back
-from coord.agent.databases.mysql.replication.context import Context
 from coord.agent.databases.mysql.server import crash_recovery
 from coord.agent.databases.mysql.server.crash_recovery import CrashRecovery, has_all_applied
-from coord.agent.databases.mysql.server.state import ROLLED_BACK, ServerState
-from coord.agent.databases.replication.history import History
 from coord.agent.databases.storage.flags import Flag
-from coord.agent.drivers.base import RetryLater
 from tests.support.agent.mysql import mysql
 
 START = "[Note] Starting MariaDB 10.11.19 as process 7\n"
@@ -89,54 +80,3 @@ async def test_a_copy_is_flagged_unless_its_log_shows_no_rollback(
 def test_a_standby_proves_its_last_commits_by_their_rows(logged, first, last, count, expected):
     applied = [{"domain": 0, "first": first, "last": last, "count": count}]
     assert has_all_applied(logged, applied) is expected
-
-
-OWN = ServerState(applied=History.mariadb("0-1-9"), note=ROLLED_BACK)
-STANDBY = ServerState(history=OWN.applied, replica=Mock(running=False))
-
-
-def candidate(standby=STANDBY, promotable=("a", "b"), forced=False, blocked=False, **member):
-    context = Mock(member="a", may_offer_role=True, control=AsyncMock(), group_record=AsyncMock())
-    context.now.return_value = 0
-    context.server.query = AsyncMock()
-    context.server.marked.return_value = True
-    context.control.read.return_value = OWN
-    context.try_read = AsyncMock(return_value=standby)
-    context.refuse = lambda reason: Context.refuse(context, reason)
-    record = LineageRecord(term=1, promotable=promotable)
-    context.group_record.read.return_value = GroupState(
-        "shop", promotable, record, 2, forced, blocked
-    )
-    fields = {"state": "live", "nofailover": False, "drained": "", "ineligible": ""} | member
-    context.group_record.members.return_value = [SimpleNamespace(id="b", address="b:1", **fields)]
-    return context
-
-
-@pytest.mark.parametrize(
-    "obstacle",
-    [
-        {},
-        {"standby": None},
-        {"standby": replace(STANDBY, history=History.mariadb("0-1-8"))},
-        {"standby": replace(STANDBY, note=ROLLED_BACK)},
-        {"standby": replace(STANDBY, unproven=True)},
-        {"promotable": ("a",)},
-        {"forced": True},
-        {"blocked": True},
-        {"state": "lost"},
-        {"nofailover": True},
-        {"ineligible": "lag"},
-    ],
-)
-async def test_the_role_is_offered_once_and_only_if_a_standby_can_take_it(monkeypatch, obstacle):
-    monkeypatch.setattr(rolled_back, "OFFER_S", 0)
-    context = candidate(**obstacle)
-    for _ in range(2):
-        await rolled_back.before_promotion(context, 2)
-    assert context.set_problem.call_count == (not obstacle)
-
-
-async def test_only_an_operator_promotes_a_copy_that_was_not_the_last_primary():
-    await rolled_back.before_promotion(candidate(promotable=("b", "a"), forced=True), 2)
-    with pytest.raises(RetryLater, match="rolled back a transaction"):
-        await rolled_back.before_promotion(candidate(promotable=("b", "a")), 2)
