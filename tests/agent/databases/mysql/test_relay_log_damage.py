@@ -15,6 +15,7 @@ from tests.support.agent.relay_logs import NEW, event, transaction
 LOG = NEW + b"".join(map(transaction, (1, 2, 3)))
 SECOND = len(NEW + transaction(1))
 NEXT = transaction(4)
+COMMIT = NEXT[-31:]
 
 
 def changed(offset, content):
@@ -57,6 +58,8 @@ TORN = {
     "a header with zeros": NEXT[:8] + bytes(4096),
     "an event with zeros": NEXT[:-8] + bytes(8),
     "an event with a hole": NEXT[:100] + bytes(200) + NEXT[300:-31],
+    "in a row that resembles a commit": NEXT[:100] + COMMIT[:-4] + b"row ",
+    "in a row that resembles a header": NEXT[:100] + COMMIT[:15],
 }
 
 
@@ -76,6 +79,8 @@ DAMAGED = {
     "zeros up to the last bytes": [changed(SECOND, bytes(len(LOG) - SECOND - 5))],
     "ones up to the last bytes": [changed(SECOND, b"\xff" * (len(LOG) - SECOND - 5))],
     "length": [changed(SECOND + 11, b"\1")],
+    "length before the last commit": [changed(len(LOG) - len(COMMIT) - 423 + 11, b"\1")],
+    "length before a torn end": [changed(len(LOG) - len(COMMIT) - 423 + 11, b"\1") + NEXT[:10]],
     "sequence number": [changed(SECOND + 19, b"\0")],
     "row": [changed(len(LOG) - 50, b"?")],
     "before a restart": [changed(SECOND, bytes(512)), NEW],
@@ -115,10 +120,19 @@ def test_a_missing_index_is_left_to_the_server(tmp_path):
 
 
 @pytest.mark.needs("root")
-def test_a_created_file_belongs_to_the_server(write):
-    index = write(None)
-    repair_index(log_of(index), SimpleNamespace(owner=(123, 456)))
-    assert index.with_suffix(".000001").stat().st_uid == 123
+@pytest.mark.parametrize(
+    ("repair", "entry", "written"),
+    [
+        (repair_index, "./relay.000001", {".000001"}),
+        (repair_index, "\0", {".index"}),
+        (mark_gaps, "./gone/relay.000001", {".index", ".000001"}),
+    ],
+)
+def test_what_a_repair_writes_belongs_to_the_server(write, repair, entry, written):
+    index = write()
+    index.write_text(f"{entry}\n")
+    repair(log_of(index), SimpleNamespace(owner=(123, 456)))
+    assert {path.suffix for path in index.parent.iterdir() if path.stat().st_uid == 123} == written
 
 
 @pytest.mark.parametrize("offset", [0, 14, 15, 33, None])
@@ -155,6 +169,17 @@ def test_a_moved_file_whose_entry_is_absolute_is_listed_at_its_new_place(write):
     assert (last(index), damage(index)) == ("0-1-3", "")
 
 
+def test_a_repair_keeps_the_entries_of_intact_files_in_a_former_directory(write, tmp_path):
+    index = write(LOG)
+    (tmp_path / "new").mkdir()
+    index.write_text(f"{tmp_path}/relay.000001\n\0\n")
+    (tmp_path / "new/relay.000003").write_bytes(NEW)
+    log = Log(tmp_path, {"relay-log": "new/relay", "relay-log-index": "relay.index"})
+    repair_index(log)
+    mark_gaps(log)
+    assert log.entries() == [f"{tmp_path}/relay.000001", "new/relay.000002", "new/relay.000003"]
+
+
 @pytest.mark.parametrize(
     ("option", "entry", "path"),
     [
@@ -184,8 +209,8 @@ def test_without_a_reboot_an_end_with_zeros_is_damage(write, end):
 
 
 def test_what_follows_a_gap_is_never_applied(write):
-    index = write(LOG[:-50], NEW, NEW + NEXT)
-    with pytest.raises(StorageError, match="damaged"):
+    index = write(LOG[:-50], NEW[:50], NEW + NEXT)
+    with pytest.raises(StorageError, match=rf"relay\.000001 at offset {len(LOG) - 31 - 423}"):
         last(index)
     assert last(index, unproven=True) == "0-1-2"
 
@@ -238,10 +263,22 @@ def test_a_commit_without_a_checksum_ends_a_transaction(write):
     assert last(write(UNCHECKED_BEGIN + unchecked(2, b"db\0COMMIT"))) == "0-1-1"
 
 
-@pytest.mark.parametrize(("kind", "length"), [(0, None), (23, 100_000)], ids=["type", "length"])
-def test_damage_before_a_commit_is_found_without_checksums(write, kind, length):
-    rest = unchecked(kind, b"row", length) + unchecked(16, b"x" * 8) + NEXT[:10]
-    assert f"at offset {len(UNCHECKED_BEGIN)}" in damage(write(UNCHECKED_BEGIN + rest))
+@pytest.mark.parametrize(
+    ("kind", "length"), [(0, None), (23, 100_000), (23, 1)], ids=["type", "too long", "too short"]
+)
+@pytest.mark.parametrize(
+    "commit",
+    [unchecked(16, b"x" * 8) + NEXT[:10], unchecked(2, b"db\0COMMIT")],
+    ids=["before a torn end", "as a statement"],
+)
+def test_damage_before_a_commit_is_found_without_checksums(write, kind, length, commit):
+    rest = unchecked(kind, b"row", length) + commit
+    assert damage(write(UNCHECKED_BEGIN + rest)).endswith(f"at offset {len(UNCHECKED_BEGIN)}")
+
+
+def test_a_torn_row_that_resembles_an_event_is_no_damage_without_checksums(write):
+    row = unchecked(23, unchecked(2, b"text") + b"more", 1000)
+    assert damage(write(UNCHECKED_BEGIN + row)) == ""
 
 
 def test_an_event_that_the_replica_has_written_needs_no_checksum(write):
@@ -255,18 +292,35 @@ def test_the_replay_begins_in_the_file_of_its_position(write):
     assert found[:2] == ("relay.000002", SECOND)
 
 
+def test_the_position_applies_only_to_its_own_file(write):
+    index = write(LOG, NEW + NEXT)
+    found = unapplied(log_of(index), "relay.000001", len(LOG), "")
+    assert found == ("relay.000002", len(NEW), "0-1-4", {1})
+
+
+def test_a_log_without_its_index_is_not_taken_for_an_empty_one(write):
+    index = write(LOG)
+    index.unlink()
+    with pytest.raises(StorageError, match="cannot read its relay log"):
+        last(index)
+
+
 def test_the_replay_skips_the_rest_of_a_transaction_that_began_before_its_position(write):
     commit = SECOND - len(event(16, b"x" * 8))
     index = write(LOG)
     assert unapplied(log_of(index), "relay.000001", commit, "0-1-1").offset == SECOND
 
 
-@pytest.mark.parametrize(
-    "log", [NEW + event(164, b"key"), b"\xfdbin key"], ids=["mariadb", "mysql"]
-)
-def test_an_encrypted_log_is_not_taken_for_an_empty_one(write, log):
+@pytest.mark.parametrize("start", [NEW + event(164, b"key"), b"\xfdbin"], ids=["mariadb", "mysql"])
+def test_an_encrypted_log_is_taken_for_neither_an_empty_nor_a_damaged_one(write, start):
+    index = write(start + b"secret" * 100)
+    assert damage(index) == ""
     with pytest.raises(StorageError, match="encrypted"):
-        last(write(log), unproven=True)
+        last(index, unproven=True)
+
+
+def test_an_earlier_file_whose_creation_was_interrupted_is_no_damage(write):
+    assert damage(write(NEW[:50], LOG)) == ""
 
 
 def test_the_replay_skips_damage_before_its_position(write):
@@ -278,3 +332,15 @@ def test_an_index_may_lack_only_a_file_without_transactions(write, newest, is_da
     index = write(LOG, newest)
     index.write_text("./relay.000001\n")
     assert bool(damage(index)) == is_damage
+
+
+def test_a_file_that_the_index_lacks_is_found_after_an_unfinished_one(write):
+    index = write(LOG, b"", NEW + NEXT + bytes(100))
+    index.write_text("./relay.000001\n")
+    assert damage(index).endswith("lacks relay.000003")
+
+
+def test_an_empty_index_lacks_even_the_first_file(write):
+    index = write(LOG)
+    index.write_text("")
+    assert damage(index).endswith("lacks relay.000001")

@@ -2,6 +2,7 @@
 
 import asyncio
 import struct
+from contextlib import suppress
 from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
@@ -18,11 +19,10 @@ from coord.agent.databases.mysql.synchronous.large_transactions import LargeTran
 from coord.agent.databases.mysql.synchronous.promotable import Promotable
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.settings import SynchronousMode
-from coord.agent.databases.signs import Signs
+from coord.agent.databases.signs import Sign
 from coord.agent.databases.storage.flags import Flag
 from coord.errors import StorageError, Unavailable
 from tests.support.agent.mysql import mysql
-from tools.polling import eventually
 
 OPTIONS = {"relay-log": "relay"}
 
@@ -138,27 +138,30 @@ async def test_a_check_that_is_slow_or_about_an_unknown_standby_gives_no_more_ti
     assert storing == [set(), set(), {"b"}]
 
 
-async def test_a_standby_announces_only_real_growth_of_its_relay_log(monkeypatch):
+async def test_a_standby_announces_only_real_growth_of_its_relay_log(tmp_path, monkeypatch):
     ends = [("1", 5000), ("1", 5000), ("1", 5010), ("1", 9000), ("1", 9000), ("2", 4), ("2", 4)]
-    control, announced = Mock(storing=set()), []
+    control, announced, sample = Mock(storing=set()), [], None
 
     async def hold(*_, **__):
         announced.append((sample, set(control.storing)))
 
-    def next_end(*_):
+    def relay_log():
         nonlocal sample
-        sample = ends.pop(0) if ends else sample
-        return sample
+        if not ends:
+            raise asyncio.CancelledError
+        name, size = sample = ends.pop(0)
+        (tmp_path / name).write_bytes(bytes(size))
+        (tmp_path / "relay.index").write_text(f"older\nold\n{name}\n")
+        return Log(tmp_path, OPTIONS)
 
-    sample, control.server.query_each = None, hold
-    control.server.signs = Signs()
-    monkeypatch.setattr(large_transactions, "_end", next_end)
-    monkeypatch.setattr(large_transactions, "SAMPLE_S", 0)
-    task = asyncio.create_task(large_transactions.announce_growth(control))
-    await eventually(lambda: not ends)
-    assert not control.storing
-    task.cancel()
+    control.server.query_each, control.server.relay_log = hold, relay_log
+    monkeypatch.setattr(large_transactions, "Pace", pace := Mock(return_value=AsyncMock()))
+    with suppress(asyncio.CancelledError):
+        await large_transactions.announce_growth(control)
     assert announced == [(("1", 9000), {""}), (("2", 4), {""})]
+    assert not control.storing
+    pace.assert_called_once_with(control.server.signs, Sign.WORK)
+    assert pace.return_value.pause.await_count == 5
 
 
 async def test_only_a_standby_that_stores_gets_more_time_to_answer():
