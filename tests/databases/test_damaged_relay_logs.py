@@ -16,11 +16,17 @@ SECTOR = 512
 NOTICED = ("relay log is damaged", "index of its relay log", "replaces its relay log")
 
 
-def lose_primary(make_cluster, *, rotate=False, crash=True):
-    """Only db-b's relay log has the commits. Returns the cluster and the file with the first."""
+@pytest.fixture
+def trio(make_cluster):
     cluster = make_cluster(synchronous="strict", lease="10s", max_failovers=0)
+    cluster.bootstrap(*cluster.hosts)
+    return cluster
+
+
+def lose_primary(cluster, *, rotate=False, crash=True, first=()):
+    """Only db-b's relay log has the commits. Returns the file with the first of them.
+    `first`: statements that precede the rows."""
     a, b, c = cluster.hosts
-    cluster.bootstrap(a, b, c)
     wait_for(lambda: all((host.data / Flag.VERIFIED).exists() for host in (b, c)))
     wait_for(lambda: len(cluster.promotable()) == 3)
     agent = a.status()["agent"]
@@ -28,12 +34,14 @@ def lose_primary(make_cluster, *, rotate=False, crash=True):
     b.sql("STOP REPLICA SQL_THREAD")
     file = b.data / index(b).read_text().split()[-1]
     os.kill(agent, signal.SIGSTOP)  # The lineage must not learn of them.
+    if first:
+        a.sql(*first)
     a.insert(ROWS - 1)
     if rotate:
         b.sql("FLUSH LOCAL RELAY LOGS")
     a.insert()
     cluster.crash(a, *[b] * crash)
-    return cluster, file
+    return file
 
 
 def index(host):
@@ -78,14 +86,14 @@ def assert_waits_for_the_primary(cluster):
 @pytest.mark.parametrize(
     ("damage", "reboot"), [*((one, False) for one in DAMAGE), ("middle", True), ("header", True)]
 )
-def test_no_member_is_promoted_without_a_damaged_logs_commits(make_cluster, damage, reboot):
-    cluster, file = lose_primary(make_cluster, rotate=damage.startswith("earlier"))
-    b = cluster.b
+def test_no_member_is_promoted_without_a_damaged_logs_commits(trio, damage, reboot):
+    file = lose_primary(trio, rotate=damage.startswith("earlier"))
+    b = trio.b
     DAMAGE[damage](file)
     if reboot:
         (b.data / Flag.VERIFIED).unlink()
     b.start()
-    assert_waits_for_the_primary(cluster)
+    assert_waits_for_the_primary(trio)
     found = b.log().count("may lack acknowledged commits")
     b.stop()
     b.start()
@@ -137,22 +145,53 @@ def test_a_standby_keeps_the_intact_commits_before_the_damage(make_cluster):
     assert b.log().count("copying the data") == 1
 
 
-def test_a_running_standby_with_a_damaged_log_is_not_promoted(make_cluster):
-    cluster, file = lose_primary(make_cluster, crash=False)
+def test_a_running_standby_with_a_damaged_log_is_not_promoted(trio):
+    file = lose_primary(trio, crash=False)
     DAMAGE["middle"](file)
-    cluster.b.sql("STOP REPLICA")
-    assert_waits_for_the_primary(cluster)
+    trio.b.sql("STOP REPLICA")
+    assert_waits_for_the_primary(trio)
 
 
 @pytest.mark.parametrize("reboot", [False, True])
-def test_a_torn_end_prevents_no_promotion(make_cluster, reboot):
-    cluster, file = lose_primary(make_cluster)
+def test_a_torn_end_prevents_no_promotion(trio, reboot):
+    file = lose_primary(trio)
     content = file.read_bytes()
     file.write_bytes(content + content[-31:-8] + bytes(8 * reboot))
     if reboot:
-        (cluster.b.data / Flag.VERIFIED).unlink()
-    cluster.b.start()
-    assert cluster.primary().count() == ROWS
+        (trio.b.data / Flag.VERIFIED).unlink()
+    trio.b.start()
+    assert trio.primary().count() == ROWS
+
+
+def test_a_second_damage_under_the_same_agent_is_treated_like_the_first(trio):
+    a, b, _ = trio.hosts
+
+    def crash_server(file):
+        pid = b.status()["pid"]
+        os.kill(pid, signal.SIGSTOP)
+        DAMAGE["header"](file)
+        os.kill(pid, signal.SIGKILL)
+
+    crash_server(b.data / index(b).read_text().split()[-1])
+    wait_for(lambda: "all that it has acknowledged is on its disk" in b.log())
+    trio.wait_for_standby(b, a)
+    crash_server(lose_primary(trio, crash=False))
+    wait_for(lambda: b.log().count("may lack acknowledged commits") == 2)
+    assert_waits_for_the_primary(trio)
+    assert len(list(b.home.glob("data.coord/replaced/*/coord-relay.index"))) == 2
+
+
+@pytest.mark.databases(matrix=["mariadb"])
+def test_a_second_crash_during_the_replay_loses_no_commit(trio):
+    b = trio.b
+    slow_on_a_standby = "INSERT INTO shop.t VALUES (SLEEP(5 * @@GLOBAL.read_only))"
+    lose_primary(trio, first=("SET binlog_format = STATEMENT", slow_on_a_standby))
+    b.start()
+    wait_for(lambda: "User sleep" in str(b.sql("SHOW PROCESSLIST")))
+    b.crash()
+    b.start()
+    assert trio.primary().count() == ROWS + 1
+    assert b.log().count("applying the relay log up to") >= 2
 
 
 def test_a_new_clone_starts_at_the_first_attempt(cluster):
