@@ -4,7 +4,7 @@ import asyncio
 import struct
 from contextlib import suppress
 from dataclasses import replace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, call
 
 import pytest
 
@@ -52,7 +52,7 @@ async def test_the_flag_covers_every_unsynced_commit(
     server = Mock(syncs_relay_log=configured, relay_log=lambda: Log(tmp_path, OPTIONS))
     context = Mock(server=server, settings=mysql(tmp_path), tracker=Mock(unproven=unproven))
     await unsynced.update(context, ServerState(syncs_relay_log=running, unproven=unproven))
-    assert [call.kwargs.get("on", True) for call in server.mark.mock_calls] == marks
+    assert [one.kwargs.get("on", True) for one in server.mark.mock_calls] == marks
 
 
 def test_a_start_repairs_the_files_that_a_power_cut_has_outdated(tmp_path):
@@ -161,7 +161,7 @@ async def test_a_standby_announces_only_real_growth_of_its_relay_log(tmp_path, m
     assert announced == [(("1", 9000), {""}), (("2", 4), {""})]
     assert not control.storing
     pace.assert_called_once_with(control.server.signs, Sign.WORK)
-    assert pace.return_value.pause.await_count == 5
+    assert pace.return_value.pause.mock_calls == [call(large_transactions.SAMPLE_S)] * 5
 
 
 async def test_only_a_standby_that_stores_gets_more_time_to_answer():
