@@ -1,9 +1,8 @@
 """What three nodes post, in simulated time."""
 
 import asyncio
-import selectors
 from dataclasses import replace
-from functools import partial, wraps
+from functools import partial
 
 import pytest
 
@@ -20,6 +19,7 @@ from coord.server.rpc.dispatch import AdminCall
 from coord.server.rpc.headers import Headers
 from coord.store.v1 import peer_pb2
 from coord.wire.warnings import add_warnings
+from tests.support.clocks import simulated
 from tests.support.server.one_node import OneNode
 
 NAMES = ("n1", "n2", "n3")
@@ -29,25 +29,6 @@ cluster.name = "shop"
 security.insecure = true
 notifications.url_file = "webhook-url"
 """
-
-
-class SkippingLoop(asyncio.SelectorEventLoop):
-    """Skips to its next timer, and makes blocking calls itself."""
-
-    def __init__(self):
-        self.now_s, selector = 0.0, selectors.SelectSelector()
-        selector.select = self.skip
-        super().__init__(selector)
-
-    def skip(self, seconds):
-        self.now_s += seconds
-        return []
-
-    def time(self):
-        return self.now_s
-
-    async def run_in_executor(self, _, function, *arguments):
-        return function(*arguments)
 
 
 class Cluster:
@@ -137,15 +118,6 @@ def cluster(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(webhook, "post", cluster.post)
     yield cluster
     assert not [one for one in caplog.get_records("call") if one.exc_info]
-
-
-def simulated(test):
-    @wraps(test)
-    def run(**arguments):
-        with asyncio.Runner(loop_factory=SkippingLoop) as runner:
-            runner.run(test(**arguments))
-
-    return run
 
 
 def lost(member="b", text="is lost", group="db"):
