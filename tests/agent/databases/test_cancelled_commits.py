@@ -6,12 +6,14 @@ from unittest.mock import AsyncMock, Mock, call
 
 import pytest
 
+from coord.agent.databases import signs
 from coord.agent.databases.mysql.replication import commit_waits as mariadb
 from coord.agent.databases.postgres.replication.commit_waits import PostgresCancellations
 from coord.agent.databases.sessions import cancelled_commits
 from coord.agent.databases.sessions.cancelled_commits import HOLD_SAMPLES, CancelledCommits, Sample
-from coord.agent.databases.signs import Signs
+from coord.agent.databases.signs import Sign, Signs
 from coord.errors import Unavailable
+from tests.support.clocks import simulated
 from tools.polling import eventually
 
 HOLD, RELEASE, RESET = call.hold_answers(on=True), call.hold_answers(on=False), call.reset()
@@ -107,6 +109,92 @@ async def test_connections_are_reset_while_the_record_waits_for_the_nodes(monkey
     records = [call(confirmed=one, at_once=True) for one in ("first", "second")]
     await eventually(lambda: watcher.lineage.refresh.mock_calls == records)
     running.cancel()
+
+
+class Running:
+    """A watcher whose server is idle at first, in simulated time."""
+
+    def __init__(self, monkeypatch):
+        monkeypatch.setattr(signs, "monotonic_s", asyncio.get_running_loop().time)
+        self.watcher, self.signs, self.word = Watcher(), Signs(), "0"
+        self.sampled = self.watcher._sample = AsyncMock(side_effect=lambda: sample(self.word))
+        self.signs.begin()
+        self.task = asyncio.create_task(self.watcher.run(self.signs))
+
+    async def show(self, word, seconds):
+        """Returns the number of samples in that time."""
+        self.word, before = word, self.sampled.call_count
+        await asyncio.sleep(seconds)
+        return self.sampled.call_count - before
+
+    async def stall(self):
+        await self.show("0", 20)
+        self.signs.note(Sign.WORK)
+        await self.show("a0", 0.4)
+        assert self.watcher.sockets["a"].mock_calls == [HOLD]
+
+
+@simulated
+async def test_samples_are_frequent_from_a_wait_until_the_next_confirmation(monkeypatch):
+    """The kernel holds an answer back for only 200 ms, and a stalled server writes no log."""
+    running = Running(monkeypatch)
+    await running.stall()
+    assert await running.show("a0", 20) > 20 / 0.1
+    assert await running.show("0", 20) > 20 / 0.1
+    assert running.watcher.sockets["a"].mock_calls == [HOLD, RESET, RELEASE]
+    assert running.watcher.lineage.refresh.mock_calls == [call(confirmed="end", at_once=True)]
+    await running.show("1", 5)
+    assert await running.show("1", 20) <= 3
+
+
+@simulated
+async def test_a_commit_that_ends_while_the_server_does_not_answer_is_left_alone(monkeypatch):
+    running = Running(monkeypatch)
+    await running.stall()
+    answer, running.sampled.side_effect = running.sampled.side_effect, Unavailable("restarting")
+    assert await running.show("0", 20) > 20
+    assert running.watcher.sockets["a"].mock_calls == [HOLD, RELEASE]
+    running.sampled.side_effect = answer
+    await running.show("0", 5)
+    running.watcher.lineage.refresh.assert_not_called()
+
+
+@simulated
+async def test_the_end_of_the_watch_leaves_no_answer_held_and_no_task(monkeypatch):
+    others, running = asyncio.all_tasks(), Running(monkeypatch)
+    await running.stall()
+    running.task.cancel()
+    await asyncio.sleep(1)
+    assert running.watcher.sockets["a"].mock_calls == [HOLD, RELEASE]
+    assert asyncio.all_tasks() == others
+
+
+@simulated
+async def test_a_position_that_cannot_be_read_is_asked_for_at_intervals(monkeypatch):
+    running = Running(monkeypatch)
+    running.watcher._position.side_effect = [Unavailable("lost")] * 8 + ["end"]
+    await running.stall()
+    await running.show("0", 1)
+    running.watcher.lineage.refresh.assert_not_called()
+    await running.show("0", 2)
+    running.watcher.lineage.refresh.assert_called_once_with(confirmed="end", at_once=True)
+
+
+async def test_a_socket_that_is_gone_or_not_found_does_not_spare_the_others():
+    watcher = Watcher()
+    watcher.sockets["a"].reset.side_effect = OSError
+    await watcher.see(stall("abc0"))
+    watcher.sockets["a"].hold_answers.side_effect = OSError
+    _, done = await watcher.see("c0 1")
+    assert (done["b"], done["c"]) == ([HOLD, RESET, RELEASE], [HOLD, RELEASE])
+
+
+@pytest.mark.parametrize("error", [OSError(), ValueError(), Unavailable("lost")])
+async def test_a_cancellation_is_recorded_without_access_to_the_sockets(error):
+    watcher = Watcher()
+    watcher._sockets = AsyncMock(side_effect=error)
+    assert await watcher.see(stall("a0") * 2 + "0") == (True, {})
+    watcher._sockets.assert_called_once()
 
 
 async def test_a_postgres_standby_that_disconnects_confirms_nothing():

@@ -190,6 +190,26 @@ def test_an_unlisted_standby_counts_only_if_it_continues_the_history(fields, unl
     assert (decision.action, decision.source) == (action, source)
 
 
+def test_an_unlisted_standby_does_not_count_if_errant_transactions_cannot_be_told():
+    me = candidate("0-1-12", verified=True, synchronous_mode=SynchronousMode.ON)
+    record = LineageRecord(promotable=("a", "b"))
+    decision = lineage.promotion(me, record, {"a": None, "c": gtid("0-1-12,2-3-1")})
+    assert decision.action is PromotionStep.PROMOTE
+
+
+@pytest.mark.parametrize("acks", Acks)
+@pytest.mark.parametrize("mode", SynchronousMode)
+@pytest.mark.parametrize(("listed", "waits"), [("ac", True), ("abc", False), ("", False)])
+def test_an_unlisted_member_waits_however_current_it_seems(acks, mode, listed, waits):
+    me = candidate("0-1-12", verified=True, acks=acks, synchronous_mode=mode)
+    record, peers = replace(RECORD, promotable=tuple(listed)), dict.fromkeys("ac", me.history)
+    decision = lineage.promotion(me, record, peers)
+    assert decision.action is (PromotionStep.WAIT if waits else PromotionStep.PROMOTE)
+    assert lineage.promotion(replace(me, forced=True), record, peers).action is (
+        PromotionStep.PROMOTE
+    )
+
+
 @pytest.mark.parametrize("primary", [None, History(), gtid("0-1-5")])
 def test_a_copy_is_kept_if_the_primary_is_silent_or_stale(primary):
     assert (

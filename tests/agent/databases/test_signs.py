@@ -14,6 +14,7 @@ from coord.agent.databases.signs import Pace, Sign, Signs
 from coord.agent.databases.storage.disk_probe import wait_for_disks
 from coord.core.replication import Replication, ReplicationState
 from coord.errors import Unavailable
+from tests.support.clocks import simulated
 from tools.polling import eventually
 
 
@@ -114,6 +115,19 @@ async def test_ages_do_not_count_a_rest(quiet, clock):
     await pause
     clock.now_s += 1
     assert pace.without_rests(8000) == 1000
+
+
+@simulated
+async def test_all_rests_add_up_and_end_together(monkeypatch):
+    now_s = asyncio.get_running_loop().time
+    monkeypatch.setattr(signs, "monotonic_s", now_s)
+    (found := Signs()).begin()
+    await asyncio.sleep(5)
+    (pace := Pace(found)).is_due()
+    for runs in range(1, 4):
+        assert await pace.pause(0.5)
+        assert now_s() == runs * signs.REST_S
+        assert pace.without_rests(now_s() * 1000) == 5000 + runs * 500
 
 
 def test_a_step_is_due_after_a_sign_or_a_rest(quiet, clock):

@@ -31,6 +31,7 @@ def test_pg_control_gives_the_system_identifier() -> None:
     stored = struct.pack("=QIIi4xqQQI", 7_300_000_000_000_000_001, 1300, 1, 6, 0, 40, 8, 3)
     control = read_control(stored.ljust(8192, b"\0"))
     assert (control.data, control.timeline, control.checkpoint) == ("7300000000000000001", 3, 40)
+    assert control.redo == 8
     with pytest.raises(ValueError, match="truncated"):
         read_control(b"")
 

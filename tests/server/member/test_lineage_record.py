@@ -8,12 +8,13 @@ from unittest.mock import AsyncMock
 import grpc
 import pytest
 
-from coord.agent.databases.lineage.group_record import GroupRecord, nosync
+from coord.agent.databases.lineage.group_record import GroupRecord, nosync, outline
 from coord.agent.databases.lineage.rules import Acks, PromotionStep
 from coord.agent.databases.lineage.tracker import DEMOTED_MS, REFRESH_MS, LineageTracker
 from coord.agent.databases.replication.history import History
 from coord.agent.databases.settings import SynchronousMode
 from coord.api.v1 import admin_pb2, member_pb2, types_pb2
+from coord.client.records import MemberStatus
 from coord.core.commands import Ending, RaiseLevel, Transfer
 from coord.core.fsm.restore import restore_state
 from coord.core.planning.ranking import FAILED, Report
@@ -90,6 +91,27 @@ async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path
         assert len(env.node.state.requests) == requests
 
 
+async def test_a_primary_knows_when_the_nodes_lack_its_last_position(serving, tmp_path):
+    """It must not rest until they have it."""
+    async with serving() as env:
+        primary = (await Group(env, tmp_path).start()).primary
+        assert primary.is_recorded
+        await primary.refresh(gtid("0-1-9"))
+        assert not primary.is_recorded
+        env.node.pass_ms(REFRESH_MS)
+        await primary.refresh()
+        assert primary.is_recorded
+
+
+async def test_an_unchanged_record_is_not_written_again(serving, tmp_path):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        before = group.stored
+        env.node.pass_ms(REFRESH_MS)
+        await group.primary.refresh(gtid("0-1-5"), promotable=BOTH)
+        assert group.stored == before
+
+
 async def test_the_owner_is_asked_for_once_in_each_term(serving, tmp_path):
     async with serving() as env:
         group = await Group(env, tmp_path).start()
@@ -143,6 +165,18 @@ async def test_a_list_with_an_unknown_outcome_is_repeated_as_one_request(serving
                 await client.set_promotable(0, group.term, "db", ("a",))
         await client.set_promotable(0, group.term, "db", ("a",))
         assert (group.stored.heirs, len(env.node.state.requests)) == (("a",), requests + 1)
+
+
+async def test_the_refusal_of_a_term_settles_a_list_with_an_unknown_outcome(serving, tmp_path):
+    async with serving() as env:
+        group = await Group(env, tmp_path).start()
+        update = 0, group.term + 1, "db", ("a",)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(group.client, "_send", AsyncMock(side_effect=OutcomeUnknown("no answer")))
+            with pytest.raises(OutcomeUnknown):
+                await group.client.set_promotable(*update)
+        with pytest.raises(Conflict):
+            await group.client.set_promotable(*update)
 
 
 @pytest.mark.parametrize(("forced", "settled"), [(False, ("1",)), (True, ())])
@@ -329,6 +363,18 @@ def test_only_a_current_report_changes_whether_a_standby_is_nosync():
     members = [SimpleNamespace(member=name, replication=one) for name, one in reports.items()]
     assert nosync(members, set()) == {"nosync"}
     assert nosync(members, {*reports, "removed"}) == reports.keys() - {"ordinary"}
+
+
+def test_a_member_changes_with_its_state_but_not_with_its_lag():
+    replication = Replication(state=ReplicationState.STREAMING)
+    one = MemberStatus(member="b", role="standby", state="live", replication=replication)
+    behind = replace(one, progress=9, replication=replace(replication, lag=5, lag_ms=5))
+    assert outline([one]) == outline([behind]) != outline([])
+    for fields in ({"state": "lost"}, {"unfit": "it lags"}, {"replication": None}):
+        assert outline([one]) != outline([replace(one, **fields)])
+    assert outline([one]) != outline(
+        [replace(one, replication=replace(replication, can_sync=True))]
+    )
 
 
 async def test_a_standby_learns_the_synchronous_mode_that_its_primary_reports(serving, tmp_path):

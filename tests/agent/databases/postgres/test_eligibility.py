@@ -12,6 +12,7 @@ from coord.agent.databases.postgres.replication.eligibility import check_system_
 from coord.agent.databases.postgres.server.state import ServerState
 from coord.agent.databases.replication.history import History
 from coord.errors import Unavailable
+from tools.polling import eventually
 
 
 @pytest.mark.parametrize(
@@ -30,6 +31,12 @@ def test_other_data_is_accepted_only_as_a_declared_upgrade(of_group, upgraded_fr
     context.server.settings.upgraded_from = upgraded_from
     problem = check_system_identifier(context, GroupState(of_group, ()))
     assert not problem if accepted else "holds another database" in problem
+
+
+def test_the_first_database_of_a_group_is_no_upgrade():
+    """An upgrade is promoted without any further check."""
+    server = Mock(settings=Mock(upgraded_from=""))
+    assert not eligibility.is_approved_upgrade(server, GroupState("", ()))
 
 
 STANDBY = ServerState(True, 100, 200, None, False, True, "", False, False, 0, 1, "")
@@ -84,7 +91,7 @@ async def test_a_peers_position_counts_if_it_is_final_and_the_groups(
 
 
 async def test_only_a_standby_with_the_whole_checkpoint_record_has_the_checkpoint(servers):
-    context = Mock()
+    context, others = Mock(), asyncio.all_tasks()
     context.server.require_control().checkpoint = 200
     servers |= {
         "at its beginning": STANDBY,
@@ -94,3 +101,4 @@ async def test_only_a_standby_with_the_whole_checkpoint_record_has_the_checkpoin
     assert not await eligibility.any_has_checkpoint(context, servers)
     servers["beyond it"] = replace(STANDBY, received_lsn=300)
     assert await eligibility.any_has_checkpoint(context, ["silent", *servers])
+    await eventually(lambda: asyncio.all_tasks() == others)

@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import signal
 import socket
+import struct
 import subprocess
 from contextlib import ExitStack
 from itertools import chain, count, repeat
@@ -17,6 +19,7 @@ from coord.agent.databases.postgres.replication.silent_clients import (
     Silence,
     SilentClients,
 )
+from coord.agent.databases.postgres.server.local import PID_FILE
 from coord.agent.databases.sessions.socket_queues import Flow, tcp_flows, unix_queued
 from coord.agent.databases.signs import Signs
 from coord.agent.databases.storage.data_directory import POSTGRES
@@ -64,6 +67,14 @@ def test_a_sender_that_reads_a_large_transaction_back_waits_only_if_it_has_outpu
     assert silent_at(lambda now: Sender(Flow(queued=99), now, files)) == 2000
 
 
+def test_a_sender_that_opens_the_same_files_by_turns_is_polling():
+    def alternating(now):
+        return Sender(Flow(), now, frozenset({str(now // 100 % 2)}))
+
+    assert silent_at(alternating) == 2100
+    assert late_at(alternating) == 2200
+
+
 def late_at(observe, checkpoint_ms=60_000):
     completion, times = Completion(observe(0)), range(0, 20_000, 100)
     late = (
@@ -103,6 +114,22 @@ async def test_a_member_that_answers_is_never_late(monkeypatch):
     clients = SilentClients(Mock(), clock, Mock(), lambda: {1}, Signs())
     clients._titles = lambda: {1: b"", 2: b""}
     clients._read_senders = lambda: dict.fromkeys((1, 2), Sender(Flow(0, clock.node_ms())))
+    await clients._watch_shutdown()
+    assert set(signalled) == {2}
+
+
+async def test_each_sender_has_a_time_of_its_own(monkeypatch):
+    signalled, clock = [], Mock(node_ms=count(step=500).__next__)
+    monkeypatch.setattr(silent_clients, "POLL_S", 0)
+    monkeypatch.setattr(silent_clients, "server_status", Mock(side_effect=["stopping"] * 20 + [""]))
+    monkeypatch.setattr(silent_clients, "_terminate", signalled.append)
+    clients = SilentClients(Mock(), clock, Mock(), set, Signs())
+    clients._titles = lambda: dict.fromkeys((1, 2), b"")
+    clients._read_senders = lambda: {
+        1: Sender(Flow(50_000, clock.node_ms(), 50_000)),
+        2: Sender(Flow(0, clock.node_ms())),
+        3: Sender(Flow(0, clock.node_ms())),  # Its process id is no longer a sender's.
+    }
     await clients._watch_shutdown()
     assert set(signalled) == {2}
 
@@ -179,6 +206,66 @@ async def test_a_shutdown_ends_only_the_senders_that_it_waits_for_in_vain(
     control.is_shut_down = True
     await eventually(lambda: "idle" in signalled)
     assert "needed" not in signalled
+
+
+@pytest.fixture
+def stopping(tmp_path):
+    """A server that shuts down, with segments of 1 MiB. This process is its postmaster."""
+    (tmp_path / PID_FILE).write_text(f"{os.getpid()}" + "\n" * 7 + "stopping\n")
+    (tmp_path / POSTGRES.marker).parent.mkdir(exist_ok=True)
+    (tmp_path / POSTGRES.marker).write_bytes(struct.pack("=d4I", 1234567.0, 0, 0, 0, 1 << 20))
+
+    async def needed(_):
+        return set()
+
+    server = Mock(settings=Mock(port=1), data=tmp_path)
+    return SilentClients(server, Mock(node_ms=count(step=1000).__next__), needed, set, Signs())
+
+
+@pytest.fixture
+def child():
+    """Starts a process with a title, which reads from a Unix socket unless `stdin` is given."""
+    with ExitStack() as stack:
+
+        def start(title, stdin=None):
+            client, server = map(stack.enter_context, socket.socketpair())
+            process = subprocess.Popen(
+                [f"postgres: {title} [local]"],
+                executable="cat",
+                stdin=stdin or server,
+                stdout=subprocess.DEVNULL,
+            )
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            return process, client
+
+        yield start
+
+
+async def test_only_a_wal_sender_gets_the_signal(stopping, child, monkeypatch):
+    monkeypatch.setattr(silent_clients, "POLL_S", 0.001)
+    (sender, _), (other, _) = child("walsender backup"), child("checkpointer")
+    without_socket, _ = child("walsender ending", subprocess.PIPE)
+    await stopping._watch_shutdown()
+    assert (sender.wait(), other.poll(), without_socket.poll()) == (-signal.SIGTERM, None, None)
+    silent_clients._terminate(sender.pid)  # It may exit at any moment.
+
+
+def test_what_a_sender_reads_is_seen_in_units_of_the_servers_segments(stopping, child):
+    process, client = child("walsender cdc")
+    before = wait_for(lambda: stopping._read_senders().get(process.pid))
+    client.sendall(bytes(3 << 20))
+    wait_for(lambda: stopping._read_senders()[process.pid].has_polled(before))
+    after = stopping._read_senders()[process.pid]
+    assert after.segments_read - before.segments_read < 4
+    assert after.flow != before.flow, "it has woken up"
+
+
+@pytest.mark.parametrize(("state", "works"), [("D", True), ("S", False)])
+def test_a_sender_that_waits_for_its_disk_works(stopping, child, monkeypatch, state, works):
+    monkeypatch.setattr(silent_clients, "process_stat", lambda _: Mock(state=state))
+    process, _ = child("walsender cdc")
+    assert wait_for(lambda: stopping._read_senders().get(process.pid)).works == works
 
 
 async def test_a_new_watch_replaces_the_previous_one():

@@ -152,6 +152,17 @@ def test_a_preferred_standby_waits_longer_after_each_fault_and_while_it_is_slow(
     assert group.run(3_600_000) == "b"
 
 
+def test_the_lists_are_not_settled_while_a_preferred_standby_is_in_its_hold():
+    """The hold would not end during a rest."""
+    group, found = settled(), []
+    for preference, ms in ((0, CYCLE_MS), (2, CYCLE_MS), (2, HOLD_MS[0] + 2000)):
+        group.set("b", preference=1)
+        group.set("c", preference=preference)
+        group.run(ms)
+        found.append(group.sync.is_settled(group.position, group.flushed))
+    assert (found, group.awaited) == ([True, False, True], ("c",))
+
+
 def test_the_target_of_a_switchover_is_added_for_as_long_as_it_is_one():
     group = settled()
     group.set("c", switchover_target=True)
