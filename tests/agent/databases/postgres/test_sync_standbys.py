@@ -243,3 +243,10 @@ def test_the_lists_are_settled_only_if_time_alone_changes_nothing() -> None:
     sync.bypassed(["c"])
     assert not sync.is_settled(10, {"b": 10, "c": 10})
     assert FakePrimary(SynchronousMode.OFF).settled().sync.is_settled(10, {"b": 10, "c": 10})
+
+
+def test_the_lists_are_not_settled_while_a_step_has_to_be_repeated() -> None:
+    for step in (WaitFor(("b", "c")), SetPromotable(("a", "c"))):
+        sync = FakePrimary().settled().sync
+        sync.tried(step)
+        assert not sync.is_settled(10, {"b": 10, "c": 10})
