@@ -233,6 +233,19 @@ async def test_reinit_is_done_once(member, request_text, kept):
     member.check_layout()
 
 
+@pytest.mark.parametrize("rebooted", [False, True])
+async def test_an_interrupted_rewind_that_seems_to_have_changed_nothing_counts_after_a_reboot(
+    member, tmp_path, monkeypatch, rebooted
+):
+    """After a power loss, a file may have new contents and its old time."""
+    await member.directory.check_out()
+    if rebooted:
+        (tmp_path / "boot_id").write_text("other")
+        monkeypatch.setattr("coord.system.process.BOOT_ID", tmp_path / "boot_id")
+    await member.directory.recover()
+    assert (member.directory.is_empty(), len(member.set_aside())) == (rebooted, rebooted)
+
+
 async def test_a_reinit_request_survives_a_rewind(member):
     put(member.data, ["coord.reinit"], "")
     (await member.directory.check_out() / "coord.reinit").unlink(missing_ok=True)

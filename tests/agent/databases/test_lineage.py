@@ -179,11 +179,12 @@ def test_a_successor_hears_from_one_of_any_two_members(mode, trust, listed, answ
         ({}, "0-1-13,1-1-2,2-3-1", ""),
         ({"synchronous_mode": SynchronousMode.STRICT}, "0-1-13,1-1-2", ""),
         ({"synchronous_mode": SynchronousMode.OFF}, "0-1-13,1-1-2", ""),
+        ({"acks": Acks.ALL, "verified": False, "unchanged": True}, "0-1-13,1-1-2", ""),
     ],
 )
 def test_an_unlisted_standby_counts_only_if_it_continues_the_history(fields, unlisted, source):
-    fields = {"synchronous_mode": SynchronousMode.ON, **fields}
-    me = candidate("0-1-12,1-1-2", verified=True, **fields)
+    fields = {"synchronous_mode": SynchronousMode.ON, "verified": True, **fields}
+    me = candidate("0-1-12,1-1-2", **fields)
     record = replace(RECORD, promotable=("a", "b"))
     decision = lineage.promotion(me, record, {"a": None, "c": gtid(unlisted)})
     action = PromotionStep.FETCH if source else PromotionStep.PROMOTE
@@ -235,6 +236,17 @@ def test_only_a_lossless_failover_makes_the_old_primary_expendable(fields, expen
 def test_after_a_reboot_a_second_current_standby_makes_up_for_the_primary(fields, other, action):
     peers = {"a": None, "c": gtid(other)}
     assert lineage.promotion(candidate("0-1-12", **fields), RECORD, peers).action is action
+
+
+@pytest.mark.parametrize("fields", [{"acks": Acks.ALL}, {"synchronous_mode": SynchronousMode.OFF}])
+@pytest.mark.parametrize(
+    ("trust", "waits"), [({"verified": True}, False), ({"unchanged": True}, False), ({}, True)]
+)
+def test_a_standby_that_needs_no_other_member_needs_one_after_a_reboot(fields, trust, waits):
+    decision = lineage.promotion(
+        candidate("0-1-12", **fields, **trust), RECORD, dict.fromkeys("ac")
+    )
+    assert decision.action is (PromotionStep.WAIT if waits else PromotionStep.PROMOTE)
 
 
 def test_a_copy_loaded_from_a_dump_need_not_list_former_primaries():

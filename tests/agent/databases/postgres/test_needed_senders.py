@@ -55,6 +55,15 @@ async def test_a_silent_standby_is_left_behind_only_once_it_is_off_the_list(shut
     shutdown.refresh.assert_called_with(promotable=("a", "c"), slack=0)
 
 
+@pytest.mark.parametrize("slack", [0, 1], ids=["all", "quorum"])
+async def test_the_last_standby_is_awaited_if_it_falls_silent_too(shutdown, slack):
+    shutdown.monitor._sync.slack = slack
+    shutdown.complete.remove("b")
+    assert await shutdown.waits_for() == []
+    assert await shutdown.monitor.needed_senders({SENDERS["c"]}) == {SENDERS["c"]}
+    assert shutdown.refresh.call_count == (not slack), "a quorum's successor fetches what it lacks"
+
+
 async def test_it_is_still_awaited_if_the_nodes_do_not_answer(shutdown, monkeypatch):
     async def hang(**_):
         await asyncio.Event().wait()
