@@ -17,6 +17,17 @@ from tests.support.clocks import simulated
 OWN, NEWER = History.mariadb("0-1-5"), History.mariadb("0-1-6")
 
 
+def tracker_of(tmp_path, members, read, mode):
+    now_s = asyncio.get_running_loop().time
+    nodes = Mock(client=Mock(members=AsyncMock(return_value=members)))
+    settings = Mock(synchronous_mode=SynchronousMode[mode], data=tmp_path / "absent")
+    clock = SimpleNamespace(member_ms=lambda: now_s() * 1000, node_ms=lambda: now_s() * 1000)
+    addresses = {one.address for one in members}
+    return LineageTracker(
+        Mock(id="b"), nodes, clock, settings, Acks.ANY, read, addresses.__contains__
+    )
+
+
 async def decide(tmp_path, listed, answers, mode="ON", *, forced=False, without=()):
     """The step and the source of `b` after the loss of the primary `a`, the seconds that it took,
     and who was asked. `answers` has the delay and the history of each member that answers."""
@@ -29,13 +40,7 @@ async def decide(tmp_path, listed, answers, mode="ON", *, forced=False, without=
         return history
 
     members = [MemberStatus(member=m, address=f"{m}:1", role="", state="lost") for m in "abcd"]
-    nodes = Mock(client=Mock(members=AsyncMock(return_value=members)))
-    settings = Mock(synchronous_mode=SynchronousMode[mode], data=tmp_path / "absent")
-    clock = SimpleNamespace(member_ms=lambda: now_s() * 1000, node_ms=lambda: now_s() * 1000)
-    addresses = {one.address for one in members}
-    tracker = LineageTracker(
-        Mock(id="b"), nodes, clock, settings, Acks.ANY, read, addresses.__contains__
-    )
+    tracker = tracker_of(tmp_path, members, read, mode)
     tracker.observe(OWN, OWN)
     record = LineageRecord(term=1, promotable=(*listed,), writer="1", position=OWN, confirmed=OWN)
     state = GroupState("db", record.promotable, record, owner_term=2, forced=forced)
@@ -84,6 +89,20 @@ async def test_unlisted_members_are_asked_only_with_on(tmp_path, mode):
 async def test_even_a_forced_candidate_waits_while_two_listed_members_may_answer(tmp_path):
     step, *_ = await decide(tmp_path, "abc", {"c": (2, NEWER)}, forced=True)
     assert step == "FETCH c"
+
+
+@simulated
+async def test_a_groups_first_primary_waits_for_a_member_that_has_data(tmp_path):
+    """The decision does not need that answer, because no commit is recorded yet."""
+
+    async def read(_):
+        await asyncio.sleep(2)
+        return NEWER
+
+    other = MemberStatus(member="c", address="c:1", role="", state="live", progress=6)
+    tracker = tracker_of(tmp_path, [other], read, "ON")
+    decision = await tracker.promotion(OWN, 1, GroupState("", (), owner_term=1))
+    assert decision.source == "c"
 
 
 @pytest.mark.parametrize(

@@ -107,6 +107,11 @@ async def test_a_sign_during_a_long_run_is_not_missed(quiet, clock):
     assert not await pace.pause(0)
 
 
+async def test_a_sign_just_before_a_rest_ends_it(quiet):
+    quiet.note()
+    assert await quiet.wait(Sign.STATE, 0.01) is Sign.STATE
+
+
 async def test_ages_do_not_count_a_rest(quiet, clock):
     pace, pause = await rest(quiet)
     clock.now_s += 7
@@ -253,3 +258,29 @@ async def test_another_answer_of_the_probe_is_a_sign(watched):
 async def test_the_server_is_probed_without_a_health_check(watched):
     watched.probe.return_value = "reloaded"
     await eventually(lambda: not watched.signs.is_quiet())
+
+
+async def test_no_probe_begins_while_one_hangs(watched):
+    watched.probe.side_effect = asyncio.Event().wait
+    await watched.watch.answers()
+    begun = watched.probe.call_count
+    await watched.watch.answers()
+    assert watched.probe.call_count == begun
+
+
+async def test_a_watch_begins_by_itself_and_keeps_one_inotify_until_it_ends(tmp_path, monkeypatch):
+    """A user may have only 128."""
+    opened, create = [], sign_watch.INotify
+    monkeypatch.setattr(sign_watch, "PROBE_S", 0.01)
+    monkeypatch.setattr(
+        sign_watch, "INotify", lambda **options: opened.append(create(**options)) or opened[-1]
+    )
+    driver = SimpleNamespace(signs=Signs(), probe=AsyncMock(), watched_paths=lambda _: [tmp_path])
+    task = asyncio.create_task(SignWatch(driver, lambda: True).run())
+    await eventually(lambda: driver.probe.call_count > 2)
+    (inotify,) = opened
+    descriptor = inotify.fileno()
+    task.cancel()
+    await eventually(task.cancelled)
+    assert inotify.closed
+    assert not asyncio.get_running_loop().remove_reader(descriptor)

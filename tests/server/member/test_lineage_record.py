@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import grpc
 import pytest
 
-from coord.agent.databases.lineage.group_record import GroupRecord, nosync, outline
+from coord.agent.databases.lineage.group_record import GroupRecord, nearby, nosync, outline
 from coord.agent.databases.lineage.rules import Acks, PromotionStep
 from coord.agent.databases.lineage.tracker import DEMOTED_MS, REFRESH_MS, LineageTracker
 from coord.agent.databases.replication.history import History
@@ -87,7 +87,7 @@ async def test_refreshes_are_throttled_and_keep_no_request_ids(serving, tmp_path
         await group.primary.refresh(gtid("0-1-7"))
         record = (await group.client.read()).record
         assert (str(record.position), str(record.confirmed)) == ("0-1-9", "0-1-8")
-        assert record.promotable == ("a", "b")
+        assert record.promotable == (await group.client.read()).promotable == ("a", "b")
         assert len(env.node.state.requests) == requests
 
 
@@ -324,7 +324,12 @@ async def test_an_answer_counts_until_another_primary_opens(serving, tmp_path):
 
 @pytest.mark.parametrize(
     ("unlisted", "confirms", "step"),
-    [("0-1-6", True, "FETCH"), ("0-1-6", False, "PROMOTE"), (None, True, "PROMOTE")],
+    [
+        ("0-1-6", True, "FETCH"),
+        ("0-1-6", False, "PROMOTE"),
+        ("0-1-6,1-3-1", True, "PROMOTE"),
+        (None, True, "PROMOTE"),
+    ],
 )
 async def test_with_on_an_unlisted_standby_is_asked_but_not_awaited(
     serving, tmp_path, unlisted, confirms, step
@@ -363,6 +368,13 @@ def test_only_a_current_report_changes_whether_a_standby_is_nosync():
     members = [SimpleNamespace(member=name, replication=one) for name, one in reports.items()]
     assert nosync(members, set()) == {"nosync"}
     assert nosync(members, {*reports, "removed"}) == reports.keys() - {"ordinary"}
+
+
+@pytest.mark.parametrize(("own", "found"), [("east", {"b", "d"}), ("", set())])
+def test_a_standby_without_a_region_may_be_in_the_primarys(own, found):
+    regions = {"a": own, "b": "east ", "c": "west", "d": ""}
+    members = [SimpleNamespace(member=name, region=one) for name, one in regions.items()]
+    assert nearby(members, "a") == found
 
 
 def test_a_member_changes_with_its_state_but_not_with_its_lag():

@@ -8,7 +8,7 @@ import struct
 import subprocess
 from contextlib import ExitStack
 from itertools import chain, count, repeat
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -116,6 +116,20 @@ async def test_a_member_that_answers_is_never_late(monkeypatch):
     clients._read_senders = lambda: dict.fromkeys((1, 2), Sender(Flow(0, clock.node_ms())))
     await clients._watch_shutdown()
     assert set(signalled) == {2}
+
+
+async def test_a_silent_member_is_ended_after_the_checkpoint_and_signalled_until_it_exits(
+    monkeypatch,
+):
+    signalled, clock = [], Mock(node_ms=count(step=500).__next__)
+    monkeypatch.setattr(silent_clients, "POLL_S", 0)
+    monkeypatch.setattr(silent_clients, "server_status", Mock(side_effect=["stopping"] * 8 + [""]))
+    monkeypatch.setattr(silent_clients, "_terminate", signalled.append)
+    clients = SilentClients(Mock(), clock, AsyncMock(return_value=set()), lambda: {1}, Signs())
+    clients._titles = lambda: {1: b""}
+    clients._read_senders = lambda: {1: Sender(Flow(queued=len(signalled)))}  # It sends an error.
+    await clients._watch_shutdown()
+    assert signalled == [1] * 4
 
 
 async def test_each_sender_has_a_time_of_its_own(monkeypatch):
@@ -259,6 +273,24 @@ def test_what_a_sender_reads_is_seen_in_units_of_the_servers_segments(stopping, 
     after = stopping._read_senders()[process.pid]
     assert after.segments_read - before.segments_read < 4
     assert after.flow != before.flow, "it has woken up"
+
+
+@pytest.mark.parametrize("queued", [0, 5000])
+def test_what_a_client_on_a_unix_socket_has_not_read_is_undelivered(stopping, child, queued):
+    client, server = socket.socketpair()
+    with client, server:
+        server.sendall(bytes(queued))
+        process, _ = child("walsender cdc", server)
+        flow = wait_for(lambda: stopping._read_senders().get(process.pid)).flow
+        assert (flow.queued, flow.undelivered) == (queued, queued)
+
+
+def test_a_sender_counts_if_its_reads_are_hidden_but_not_if_it_exits(stopping, child, monkeypatch):
+    process, _ = child("walsender cdc")
+    monkeypatch.setattr(silent_clients, "READ_BYTES", Mock(match=Mock(side_effect=PermissionError)))
+    assert wait_for(lambda: stopping._read_senders().get(process.pid)).segments_read == 0
+    monkeypatch.setattr(silent_clients, "process_stat", Mock(side_effect=ProcessLookupError))
+    assert stopping._read_senders() == {}
 
 
 @pytest.mark.parametrize(("state", "works"), [("D", True), ("S", False)])
