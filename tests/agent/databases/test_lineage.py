@@ -191,6 +191,13 @@ def test_an_unlisted_standby_counts_only_if_it_continues_the_history(fields, unl
     assert (decision.action, decision.source) == (action, source)
 
 
+def test_an_unlisted_standby_that_has_nothing_more_prevents_no_failover():
+    me = candidate("0-1-12", verified=True, synchronous_mode=SynchronousMode.ON)
+    peers = {"a": None, "c": lineage.Unproven(me.history.ranges)}
+    decision = lineage.promotion(me, replace(RECORD, promotable=("a", "b")), peers)
+    assert decision.action is PromotionStep.PROMOTE
+
+
 def test_an_unlisted_standby_does_not_count_if_errant_transactions_cannot_be_told():
     me = candidate("0-1-12", verified=True, synchronous_mode=SynchronousMode.ON)
     record = LineageRecord(promotable=("a", "b"))
