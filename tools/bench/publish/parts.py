@@ -84,7 +84,7 @@ _PARTS = (
     Part("recovery-500", "recovery --members 500", 400, "--members 80"),
     Part("recovery-800", "recovery --members 800", 400, "--members 100"),
     Part("starved", "starved", 340, SMALL),
-    Part("compare", "compare", 1600),
+    Part("compare", "compare --only times", 250),
     Part("growth", "growth", 70, needs_peers=False),
     Part("operations", "growth --only operations", 100, needs_peers=False),
 )

@@ -271,7 +271,7 @@ class PooledPostgresService(PostgresService):
     sessions = False
 
     async def start(self, stack: AsyncExitStack) -> None:
-        self.group = group = CoordGroup(lease=f"{self.lease_s}s")
+        self.group = group = CoordGroup(lease=f"{self.lease_s}s", synchronous=SYNCHRONOUS)
         self._cluster = group.cluster
         await self.start_servers(stack)
         self.auth_file = self.folder / "users.txt"
