@@ -402,6 +402,17 @@ async def test_an_owner_learns_of_routers_and_can_ask_for_a_drain(serving):
         assert (await stream.read("release_requested")).slot_term.term == term
 
 
+@pytest.mark.parametrize(("leaving", "cause"), [(True, Cause.CLOSED), (False, Cause.RELEASED)])
+async def test_a_handover_has_the_cause_of_the_close_or_release_that_follows(
+    serving, leaving, cause
+):
+    async with serving(Node("r1")) as env:
+        session = env.node.state.session_of("g", "a").id
+        handover = {"session_id": session, "term": 1, "leaving": leaving}
+        await env.members.Heartbeat(member_pb2.HeartbeatRequest(handover=handover))
+        assert env.node.slot.release.cause == cause
+
+
 async def test_an_owner_that_leaves_a_paused_group_gets_no_successor(serving):
     async with serving(Node("r1")) as env:
         node = env.node

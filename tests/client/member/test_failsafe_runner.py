@@ -118,6 +118,26 @@ async def test_each_outage_of_a_link_is_logged_once(process, monkeypatch):
         assert log.warning.call_count == lines
 
 
+async def test_repeated_promises_leave_one_timer_which_clears_the_stored_one(process, monkeypatch):
+    timers, left_ms = [], Mock(return_value=3000)
+
+    def call_later(_, callback, *arguments):
+        timers.append(Mock(fire=lambda: callback(*arguments)))
+        return timers[-1]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(type(process.tracker.failsafe), "promise_left_ms", left_ms)
+        patch.setattr(asyncio.get_running_loop(), "call_later", call_later)
+        for _ in range(3):
+            process.runner._store_promise(3000)
+        process.registration.set_promise.assert_called_with(3000)
+        (timer,) = (one for one in timers if not one.cancel.called)
+        left_ms.return_value = 0
+        timer.fire()
+    process.registration.set_promise.assert_called_with(0)
+    assert len(timers) == 3
+
+
 def test_the_view_has_all_of_the_roles_and_a_handoff_all_but_the_earlier_processes():
     def entry(listener, **fields):
         return asdict(listener) | fields

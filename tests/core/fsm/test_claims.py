@@ -48,3 +48,9 @@ def test_a_session_that_has_registered_for_failsafe_mode_cannot_be_claimed(clust
     assert claimable(cluster.state, ALIAS) == session
     report(cluster, "a")
     assert claimable(cluster.state, ALIAS) is None
+
+
+def test_nothing_is_claimable_while_a_node_may_not_know_the_command(cluster):
+    cluster.create()
+    cluster.join("a", id=ID)
+    assert claimable(replace(cluster.state, feature_level=CLAIM_LEVEL - 1), ALIAS) is None

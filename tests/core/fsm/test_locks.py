@@ -271,6 +271,9 @@ def test_a_free_lock_survives_a_snapshot_and_a_restore():
         (OLD_NAME, OLD_USE, True),
         (OLD_NAME, OLD_USE | {"capacity": 0}, False),
         (OLD_NAME, OLD_USE | {"incarnation": "web.example pid 72"}, False),
+        (OLD_NAME, OLD_USE | {"address": "web.example:80"}, False),
+        (OLD_NAME, OLD_USE | {"labels": (("key", "value"),)}, False),
+        (OLD_NAME, OLD_USE | {"witness": "digest"}, False),
         ("lock-manager-1", OLD_USE, False),
     ],
 )

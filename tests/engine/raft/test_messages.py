@@ -404,6 +404,12 @@ def test_a_second_leader_in_one_term_stops_the_node_for_good(follower, kind):
         follower.step()
 
 
+def test_a_reply_to_entries_says_how_slow_the_disk_is_so_that_the_link_is_not_blamed(follower):
+    follower.engine._journal.last_sync_ms = 250
+    assert follower.append("n2", 2, (3, 2)).sync_ms == 0
+    assert follower.append("n2", 2, (3, 2), 2).sync_ms == 250
+
+
 def test_a_follower_reports_new_entries_also_after_a_restart(follower):
     entries = [{"index": 3, "raft_term": 2}, {"index": 4, "raft_term": 2}]
     append = Append(previous_index=2, previous_term=1, entries=entries)
