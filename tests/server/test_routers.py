@@ -413,6 +413,20 @@ async def test_a_handover_has_the_cause_of_the_close_or_release_that_follows(
         assert env.node.slot.release.cause == cause
 
 
+async def test_a_handover_that_another_move_overtakes_is_no_error(serving):
+    async with serving(Node("r1", members="abc")) as env:
+        node, submit = env.node, env.node.submit
+
+        async def submit_second(command, **options):
+            node.close("a")
+            return await submit(command, **options)
+
+        node.submit = submit_second
+        handover = {"session_id": node.state.session_of("g", "a").id, "term": 1}
+        await env.members.Heartbeat(member_pb2.HeartbeatRequest(handover=handover))
+        assert (node.slot.term, node.slot.release) == (2, None)
+
+
 async def test_an_owner_that_leaves_a_paused_group_gets_no_successor(serving):
     async with serving(Node("r1")) as env:
         node = env.node

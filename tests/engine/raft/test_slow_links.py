@@ -136,6 +136,16 @@ def test_transfers_do_not_wait_for_the_window():
     assert cluster.now_s - began_s < 0.12  # Less than two simulated round trips.
 
 
+def test_a_large_request_commits_although_nothing_else_is_proposed():
+    cluster = Cluster(3)
+    head = cluster.wait_for_leader()
+    cluster.run(0.2)
+    request = Command(configure={"actor": "a" * 100_000}).SerializeToString()
+    cluster.propose(head, request)
+    cluster.run(1)
+    assert request in cluster.acknowledged
+
+
 def test_a_request_that_was_sent_ahead_is_dropped_with_the_leadership():
     cluster = Cluster(3)
     head, request = cluster.wait_for_leader(), Command(configure={"actor": "a" * MB})
