@@ -159,6 +159,7 @@ TESTS = (
     "tests/agent/supervisor",
     "tests/agent/process/test_jobs.py",
     "tests/agent/databases",
+    "tests/agent/test_backup_failures.py",
     "tests/agent/test_backup_schedule.py",
     "tests/agent/health/test_dead_disk.py",
     "tests/agent/health/test_shortages.py",

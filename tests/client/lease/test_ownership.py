@@ -46,3 +46,11 @@ def test_a_grant_starts_only_under_its_term_and_after_a_new_reading_of_the_host_
     meter = SimpleNamespace(clock=SimpleNamespace(refresh=lambda: pauses.append(paused_ms)))
     clock = SimpleNamespace(member_ms=lambda: sum(pauses), pauses=meter)
     assert Ownership(primary(), clock).may_start(0, 7) is (not paused_ms)
+
+
+def test_a_suspended_slot_does_not_hide_the_others():
+    ownership = ownership_at(0)
+    ownership.suspended[1] = 5000
+    assert ownership.terms() == {0: 7}
+    ownership.suspended[0] = 5000
+    assert ownership.terms() == {}
