@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from coord.client.lease.ownership import Ownership
+from coord.client.member.suspension import Suspension
 from tests.support.client.trackers import primary
 
 
@@ -54,3 +55,32 @@ def test_a_suspended_slot_does_not_hide_the_others():
     assert ownership.terms() == {0: 7}
     ownership.suspended[0] = 5000
     assert ownership.terms() == {}
+
+
+@pytest.mark.parametrize(
+    ("callbacks", "is_lock", "keeps_term"),
+    [
+        (["on_promote"], False, False),
+        (["on_demote"], False, False),
+        ([], False, True),
+        (["on_demote"], True, True),
+    ],
+)
+def test_only_a_lock_or_code_without_callbacks_keeps_its_term_for_half_of_the_margin(
+    callbacks, is_lock, keeps_term
+):
+    now = 2970 - 750
+    ownership = Ownership(primary(), SimpleNamespace(member_ms=lambda: now))
+    given = {"on_promote": None, "on_demote": None} | dict.fromkeys(callbacks, print)
+    suspension = Suspension(
+        wanted_margin_ms=None,
+        tracker=SimpleNamespace(lease_ms=3000, is_lock=is_lock),
+        ownership=ownership,
+        callbacks=SimpleNamespace(has_code=True, **given),
+        **dict.fromkeys(("clock", "stop_at_ms", "stop", "resume", "fail")),
+    )
+    assert suspension.defers(0)
+    now += 374
+    assert ownership.term(0) == (7 if keeps_term else None)
+    now += 1
+    assert ownership.term(0) is None

@@ -62,7 +62,9 @@ def test_a_rejected_command_changes_nothing(cluster):
             "payments/a has a lease of 2000 ms",
         ),
     ):
-        assert reason in cluster.request(replace(rejected, request_id=f"r{cluster.index}")).message
+        outcome = cluster.request(replace(rejected, request_id=f"r{cluster.index}"))
+        assert outcome.error
+        assert reason in outcome.message
         assert (cluster.state.settings, cluster.state.groups) == (before.settings, before.groups)
 
 

@@ -4,7 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.commands import AskRelease, Ending, RemoveMember, SetDrain, SetPause, Transfer
+from coord.core.commands import (
+    AskRelease,
+    DeleteGroup,
+    Ending,
+    RemoveMember,
+    SetDrain,
+    SetPause,
+    Transfer,
+)
 from coord.core.ids import GroupName, MemberId, SlotIndex, WallMs
 from coord.core.planning import requests
 from coord.core.planning.assignment import choose
@@ -115,6 +123,25 @@ def test_a_pause_with_an_end_ends_by_itself(pair):
     assert pair.primary() == ""
     pair.advance_ms(2500, alive=["b"])
     assert pair.primary() == "b"
+
+
+def test_a_switchover_of_a_vacant_slot_names_the_command_that_grants_it(cluster):
+    cluster.create(failover=FailoverMode.MANUAL)
+    with pytest.raises(Conflict, match="coordctl failover payments --to MEMBER"):
+        requests.switchover(cluster.view, cluster.group, SlotIndex(0), "")
+
+
+def test_the_planner_keeps_nothing_of_a_deleted_group(pair):
+    def mentions():
+        kept = {name: one for name, one in vars(pair.planner).items() if isinstance(one, dict)}
+        return [name for name, one in kept.items() if pair.group in repr(one)]
+
+    assert mentions()
+    pair.apply(DeleteGroup(request_id="d", name=pair.group))
+    pair.run_planner()
+    pair.release("a")
+    pair.advance_ms(10 * LEASE_MS)
+    assert not mentions()
 
 
 def test_a_switchover_goes_to_the_named_member_when_the_owner_has_released(pair):
