@@ -27,8 +27,9 @@ def crash_during_commit(primary, *, cancel):
     """Returns whether the client was told that its commit had succeeded."""
     with ThreadPoolExecutor() as pool:
         connection = primary.connect()
+        # The header of a WAL page may split one copy of the note.
         commit = pool.submit(
-            connection.cursor().execute, f"INSERT INTO shop.t VALUES (1, '{NOTE}')"
+            connection.cursor().execute, f"INSERT INTO shop.t VALUES (1, '{NOTE * 2}')"
         )
         try:
             assert not wait([commit], timeout=3).done  # The client's timeout.
