@@ -112,7 +112,7 @@ def test_a_running_host_hands_over_and_leaves_despite_interruptions(site, monkey
     assert "already removed" in site.run(f"remove-host {name} --yes")
     (data := site.hosts.path(name, "/var/lib/coord-job/data")).touch()
     output = site.run(f"remove-host {name} --yes --delete-data", 1)
-    assert f"/var/lib/coord/{name}, /var/lib/coord-job" in output
+    assert f"/var/lib/coord/{name}, /var/lib/coord/{name}.backups, /var/lib/coord-job" in output
     assert "still has" in site.run(f"remove-host {name} --dry-run --delete-data")
     assert data.exists()
     (site.hosts.folder / f"127.0.0.{name[1]}").unlink()
