@@ -111,7 +111,8 @@ def expect_a_stall(cluster, end_stall, *settings):
 def test_a_primary_does_not_serve_while_its_standby_is_connected_but_stalled(make_cluster):
     cluster = make_cluster(synchronous="strict")
     if cluster.database == "postgres":
-        cluster.a.options = ["wal_sender_timeout=60s"]
+        # On both: a standby that learns of another value on its primary restarts its receiver.
+        cluster.options.append("wal_sender_timeout=60s")
     _, b = bootstrap(cluster)
     if cluster.database == "postgres":
         pid = b.value("SELECT pid FROM pg_stat_wal_receiver")
