@@ -344,11 +344,13 @@ def test_changing_progress_does_not_rebalance_slots(replicas):
     assert s.state.highest_term == term
 
 
-@pytest.mark.parametrize(("progress", "owner"), [(-1, "b"), (5, "")])
-def test_a_vacant_slot_waits_for_a_first_heartbeat_only_if_members_report_progress(
-    replicas, progress, owner
+@pytest.mark.parametrize(
+    ("by_progress", "progress", "owner"), [(True, -1, "b"), (True, 5, ""), (False, 5, "b")]
+)
+def test_a_vacant_slot_waits_for_a_first_heartbeat_only_if_reported_progress_decides(
+    replicas, by_progress, progress, owner
 ):
-    s = Service(replicas, by_progress=True)
+    s = Service(replicas, by_progress=by_progress)
     s.join("a", progress=progress)
     s.end("a", Cause.CLOSED)
     s.do(Open, opening=Opening(id=b"b", group="g", member="b"))

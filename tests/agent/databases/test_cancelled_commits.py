@@ -90,6 +90,13 @@ async def test_after_a_cancellation_short_waits_are_covered_until_a_confirmation
     assert done == {"a": [HOLD, RESET, RELEASE], "b": [HOLD, RESET, RELEASE]}
 
 
+async def test_the_first_of_several_cancellations_is_logged(caplog):
+    watcher = Watcher()
+    for _ in range(2):
+        await watcher.see("0 a0 0")
+        assert caplog.text.count("a commit was cancelled") == 1
+
+
 async def test_connections_are_reset_while_the_record_waits_for_the_nodes(monkeypatch):
     monkeypatch.setattr(cancelled_commits, "CYCLE_S", 0)
     monkeypatch.setattr(cancelled_commits, "WAITING_CYCLE_S", 0)

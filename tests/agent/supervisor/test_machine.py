@@ -941,3 +941,18 @@ def test_the_next_agent_of_a_paused_group_acts_on_no_failed_check():
     assert harness.do("checked", "it", False, "status 500") == []
     harness.do("checked", "it", True)
     assert harness.supervisor.serves(harness.now)
+
+
+@pytest.mark.parametrize("has_data", [False, True], ids=["program", "database"])
+def test_only_a_program_that_has_just_begun_may_fail_to_start(has_data: bool) -> None:
+    harness = primary(has_data=has_data)
+    supervisor, last_ms = harness.supervisor, harness.now + harness.supervisor.start_timeout_ms - 1
+    assert supervisor.may_fail_to_start(last_ms) is not has_data
+    assert not supervisor.may_fail_to_start(last_ms + 1)
+
+
+def test_a_program_that_has_exited_cannot_fail_to_start_again() -> None:
+    harness = primary(always=False)
+    harness.do("demoted", FIRST)
+    harness.exit()
+    assert not harness.supervisor.may_fail_to_start(harness.now)

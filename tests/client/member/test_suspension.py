@@ -3,10 +3,12 @@
 import asyncio
 import time
 from contextlib import asynccontextmanager
+from unittest.mock import Mock
 
 import pytest
 
 import coord
+from coord.client.member import suspension
 from coord.errors import InvalidArgument
 from tests.support.client.fake_cluster import FakeCluster
 from tests.support.client.sessions import session_of
@@ -69,6 +71,18 @@ async def test_callbacks_stop_at_the_margin_and_resume_under_the_same_terms():
         ]
         assert service.member.terms() == {0: 1, 1: 2}
         assert service.cluster.count("released") == 0
+
+
+async def test_a_suspended_member_sets_no_timer_until_it_is_renewed(monkeypatch):
+    timers = Mock(wraps=suspension.DeadlineTimer)
+    monkeypatch.setattr(suspension, "DeadlineTimer", timers)
+    async with primary() as service:
+        service.cluster.leaderless = True
+        await until(lambda: service.left_ms)
+        timers.reset_mock()
+        await until(lambda: not service.member.lease_left_ms())
+        timers.assert_not_called()
+        service.cluster.leaderless = False
 
 
 async def test_the_suspension_of_many_slots_is_logged_once(caplog):

@@ -4,7 +4,16 @@ from itertools import pairwise
 
 import pytest
 
-from coord.core.commands import Ending, InitCluster, Release, Renew, SetDrain, Taken, Transfer
+from coord.core.commands import (
+    DeleteGroup,
+    Ending,
+    InitCluster,
+    Release,
+    Renew,
+    SetDrain,
+    Taken,
+    Transfer,
+)
 from coord.core.planning import moves
 from coord.core.planning.drain_order import POLL_MS, POLLED_MAX, TIMEOUT_MS
 from coord.core.state import Cause, Group, GroupSpec, Settings
@@ -75,3 +84,17 @@ def test_groups_that_can_no_longer_move_hold_up_no_others(draining):
     run(draining, 0)
     hand_over(draining, NAMES[0], confirm=True)
     assert releasing(draining) == NAMES[-1:]
+
+
+def test_deleted_groups_hold_up_no_others(draining):
+    deleted = NAMES[2:4]
+    for name in deleted:
+        draining.apply(DeleteGroup(request_id=f"delete {name}", name=name))
+        handles = [draining.state.session_of(name, member).handle for member in "ab"]
+        endings = tuple(Ending(handle=handle, cause=Cause.CLOSED) for handle in handles)
+        draining.apply(Transfer(endings=endings))
+        assert name not in draining.state.groups
+    run(draining, 0)
+    for name in NAMES[:2]:
+        hand_over(draining, name, confirm=True)
+    assert draining.state.groups[NAMES[4]].slots[0].release
