@@ -78,7 +78,13 @@ async def test_after_an_outage_a_primary_is_unknown_until_its_first_heartbeat(tm
                 await cluster.start(name)
             for node in cluster.running:
                 await until_page_has(node, "/primary/orders", "since the nodes' outage")
-            status = (await invoke_coordctl(cluster, "status orders")).stdout
+
+            async def status_from_a_leader():
+                """The restarted nodes may hold a further election."""
+                shown = (await invoke_coordctl(cluster, "status orders")).stdout
+                return "no leader answers" not in shown and shown
+
+            status = await eventually(status_from_a_leader)
             assert "0 of 1 group with a primary" in status
             assert re.search(r"^orders +a +1 .* unknown: no heartbeat of a", status, re.M)
             elected = cluster.nodes[await cluster.leader()]  # Only it reports conditions.
