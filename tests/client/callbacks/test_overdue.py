@@ -44,7 +44,11 @@ def run_sync(work):
         member.run_while_primary(work)
 """
 IN_THREAD = "run(lambda _: asyncio.to_thread(steps))"
-IN_PROCESS_POOL = "run(lambda _: asyncio.wrap_future(ProcessPoolExecutor(1).submit(steps)))"
+IN_PROCESS_POOL = """
+if __name__ == "__main__":
+    fork(int, None).join()  # Otherwise the pool blocks the loop while a fork server starts.
+run(lambda _: asyncio.wrap_future(ProcessPoolExecutor(1).submit(steps)))
+"""
 IN_CHILD = "run_sync(lambda grant, stop: fork(steps).join())"
 SLOW_EXEC = "os.execv = lambda *_: time.sleep(600)\n"
 IN_FORKSERVER = """
