@@ -150,19 +150,13 @@ async def run_stall(cluster: LocalCluster, members: SdkMembers, lease_s: float) 
 
 
 def format_table(measurements: Mapping[str, Any]) -> str:
-    """Format one column for each system."""
+    """Format one column for each system. Each cell has a figure for each round."""
     systems = {COORD: measurements} | {
         name: measurements[name] for name in ("etcd",) if name in measurements
     }
-    return format_columns(f"{measurements['members']} primaries", systems)
-
-
-def format_columns(heading: str, columns: Mapping[str, Mapping[str, Any]]) -> str:
-    """Each cell has a figure for each round. The first column decides which rows there are."""
-    results = list(columns.values())
-    measurements = results[0]
+    results = list(systems.values())
     lines = [
-        [heading, *columns],
+        [f"{measurements['members']} primaries", *systems],
         ["lease", *(f"{one['lease_ms'] / 1000:g} s" for one in results)],
         ["other settings", *(one["settings"] for one in results)],
     ]

@@ -41,12 +41,12 @@ _HEADLINE = (
 )
 """The parts of the README's table of availability."""
 _PARTS = (
-    Part("callers-postgres-sessions", "callers --only postgres_sessions", 240),
+    Part("callers-postgres-sessions", "callers --only postgres_sessions", 400),
     Part("callers-mysql", "callers --only mysql", 300),
     Part("callers-grpc", "callers --only grpc", 120),
     Part("callers-http", "callers --only http", 140),
     Part("callers-patroni-tuned", "callers --only patroni_tuned", 280),
-    Part("callers-postgres", "callers --only postgres", 240),
+    Part("callers-postgres", "callers --only postgres", 500),
     *(Part(f"pools-{name}", f"pools --only {name}", 420) for name in DATABASES),
     Part("availability-coord-postgres", "availability --only coord_postgres,load", 400),
     Part("availability-patroni", "availability --only patroni,load", 300),
@@ -80,11 +80,8 @@ _PARTS = (
     Part("commit", "commit --quick", 5),
     Part("idle", "idle --quick", 15),
     Part("overload", "overload --seconds 20 --rounds 10", 370, SMALL),
-    Part("recovery", "recovery", 300, "--members 60"),
-    Part("recovery-500", "recovery --members 500", 400, "--members 80"),
-    Part("recovery-800", "recovery --members 800", 400, "--members 100"),
+    Part("recovery", "recovery --members 800", 400, "--members 60"),
     Part("starved", "starved", 340, SMALL),
-    Part("compare", "compare --only times", 250),
     Part("growth", "growth", 70, needs_peers=False),
     Part("operations", "growth --only operations", 100, needs_peers=False),
 )

@@ -7,7 +7,6 @@ from tools.bench import operations
 from tools.bench.cases import (
     availability,
     callers,
-    compare,
     cost,
     locks,
     pools,
@@ -182,10 +181,8 @@ def format_overload(records: Records) -> str:
 
 
 def format_recovery(records: Records) -> str:
-    parts = ("recovery", "recovery-500", "recovery-800")
-    sizes = [one for part in parts if (one := get(records, part))]
-    columns = {str(one["members"]): one for one in sizes}
-    return recovery.format_columns("primaries", columns) if columns else f"Recovery: {MISSING}."
+    results = get(records, "recovery")
+    return recovery.format_table(results) if results else f"Recovery: {MISSING}."
 
 
 def keep_newest(releases: Result) -> dict[str, Any]:
@@ -214,12 +211,6 @@ def format_starved(records: Records) -> str:
 def format_quotas(records: Records) -> str:
     newest = as_result(get(records, "starved", "releases"))
     return starved.format_quotas({"releases": newest}) if newest else f"Quotas: {MISSING}."
-
-
-def format_compare(records: Records) -> str:
-    newest = as_result(get(records, "compare"))
-    table = compare.format_table(newest) if newest else f"Default lease: {MISSING}."
-    return table.replace("**", "")  # A single column has no best value.
 
 
 def format_idle(records: Records) -> str:
@@ -314,7 +305,6 @@ TABLES: Mapping[str, Callable[[Records], str]] = {
     "overload": format_overload,
     "recovery": format_recovery,
     "quotas": format_quotas,
-    "compare": format_compare,
     "starved": format_starved,
     "idle": format_idle,
     "growth": format_growth,
