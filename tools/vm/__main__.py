@@ -21,7 +21,7 @@ from tools.vm.container import remove_cgroups
 from tools.vm.image import cached_image
 from tools.vm.layout import LOGS, NUMBERS
 from tools.vm.requirements import find_problems
-from tools.vm.steps import CONTAINERS_ONLY, MEMORY, SERIES, STEPS, VMS_ONLY, select
+from tools.vm.steps import CONTAINERS_ONLY, SERIES, STEPS, VMS_ONLY, choose_containers, select
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "coord/vm-test"
 EPILOG = "\b\nSteps:\n" + "\n".join(
@@ -67,7 +67,8 @@ def main(
         raise click.UsageError("--keep and --attach need steps that run on the same guests")
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    for problem in find_problems(containers=containers or not MEMORY.keys().isdisjoint(steps)):
+    mixed = any(map(choose_containers, select(steps)))
+    for problem in find_problems(containers=containers or mixed):
         _unsupported(problem)
     for problem in find_problems(containers=containers):
         _unsupported(problem)
@@ -89,8 +90,7 @@ def main(
         for index, series in enumerate(select(steps)):
             with tempfile.TemporaryDirectory(prefix="coord-vm-") as name, ExitStack() as stack:
                 directory = Path(name)
-                # Only the first guest runs out of memory. Fast successors would show a late stop.
-                numbers = NUMBERS if containers else NUMBERS[1:] if series[0] in MEMORY else ()
+                numbers = NUMBERS if containers else choose_containers(series)
                 (directory / "containers").write_text(" ".join(map(str, numbers)))
                 if busy:
                     (directory / "busy").touch()

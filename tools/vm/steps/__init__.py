@@ -33,6 +33,7 @@ the shortages of memory, which need a kernel of their own, and add these:
 
 from collections.abc import Awaitable, Callable
 
+from tools.vm.layout import NO_HOST_CLOCK, NUMBERS
 from tools.vm.steps import (
     adoption,
     deploy,
@@ -166,3 +167,13 @@ def select(names: tuple[str, ...]) -> list[tuple[str, ...]]:
         for series in SERIES
         if wanted & set(series)
     ]
+
+
+def choose_containers(series: tuple[str, ...]) -> tuple[int, ...]:
+    """The guests that are containers beside virtual machines. Fast successors show a late stop,
+    and leave the CPU to the emulated guests whose reaction is timed."""
+    if series[0] in MEMORY:
+        return tuple(NUMBERS[1:])
+    if set(series) - set(PREREQUISITES) and set(series) <= {*PREREQUISITES, *VMS_ONLY}:
+        return tuple(number for number in NUMBERS[1:] if number != NO_HOST_CLOCK)
+    return ()

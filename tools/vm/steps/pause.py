@@ -38,16 +38,17 @@ async def pause_primary(testbed: Testbed) -> None:
     guest, unprotected = testbed.guests[0], testbed.guests[NO_HOST_CLOCK - 1]
     async with _sdk_members(testbed, [guest, unprotected]) as sdk:
         await _require_host_clock(testbed, guest)
+        protected_s: list[float] = []
         for title, pause in (
             ("QEMU's process is stopped", _stopped_process),
             ("QEMU pauses the guest", _paused_guest),
             ("QEMU pauses the guest, which resumes cut off", _paused_and_cut_off),
             ("The same with a frozen agent", _paused_with_frozen_agent),
         ):
-            overlaps_s = await _measure(testbed, sdk, guest, title, pause)
-            require(max(overlaps_s) < OVERLAP_MAX_S, f"both must end within {OVERLAP_MAX_S} s")
+            protected_s += await _measure(testbed, sdk, guest, title, pause)
         title = "QEMU pauses a guest and its RTC, and it resumes cut off"
         overlaps_s = await _measure(testbed, sdk, unprotected, title, _paused_and_cut_off)
+        require(max(protected_s) < OVERLAP_MAX_S, f"both must end within {OVERLAP_MAX_S} s")
         # The guest's own node may tell a member from messages that waited during the pause. The
         # agent's program then still runs for its stop timeout.
         require(max(overlaps_s) > LEASE_S / 5, "without a host clock, the overlap must be long")

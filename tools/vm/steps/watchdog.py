@@ -25,6 +25,10 @@ sudo systemctl reload {UNIT}
 
 async def freeze_agent(testbed: Testbed) -> None:
     """Freeze the primary's agent; the watchdog must reset the machine."""
+    first = await testbed.healthy_service()
+    if not isinstance(testbed.guest_of(first), VirtualMachine):
+        await testbed.workstation.run("coordctl switchover payments --to gateway-1")
+        await testbed.serving_program(after=first)
     async with testbed.undisturbed_primary():
         old = await testbed.running_program()
         guest = testbed.guest_of(old)
