@@ -45,6 +45,7 @@ def test_some_ordinary_runs_have_failsafe_groups() -> None:
     assert not Simulation(seed).run().failed
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mutant", mutants_in(failsafe), ids=lambda mutant: mutant.name)
 def test_the_mutant_is_detected(mutant) -> None:
     outcome = run_mutant(mutant, seeds_for(mutant.name, 20))

@@ -27,7 +27,7 @@ def test_primaries_keep_their_terms_while_two_of_five_nodes_are_troubled():
     assert result.healthy_primary_s > 50
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "failure"),
     [

@@ -48,7 +48,7 @@ QUICK = (
 )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("name", QUICK)
 def test_the_mutant_is_detected(name: str) -> None:
     (mutant,) = select_mutants([name])

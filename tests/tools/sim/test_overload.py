@@ -11,6 +11,7 @@ from tools.sim.runner import Simulation
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mutant", mutants_in(overload), ids=lambda mutant: mutant.name)
 def test_a_run_fails_with_the_mutant_and_passes_without_it(mutant):
     outcome = run_mutant(mutant, seeds_for(mutant.name, 8))

@@ -13,7 +13,7 @@ from tools.sim.runner import Simulation
 SEEDS = [str(number) for number in range(1, 21)]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "setting"),
     [

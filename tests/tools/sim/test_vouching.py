@@ -34,16 +34,10 @@ def test_vouching_for_every_heartbeat_is_safe_under_faults(seed):
     assert result.vouched > 0
 
 
-def mutant_cases():
-    """The regular tier has one mutant for each script."""
-    seen = set()
-    for mutant in (core.expiry_unchecked, *mutants_in(vouching)):
-        marks = [pytest.mark.extended] if mutant.disk_check in seen else []
-        seen.add(mutant.disk_check)
-        yield pytest.param(mutant, id=mutant.name, marks=marks)
-
-
-@pytest.mark.parametrize("mutant", list(mutant_cases()))
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    "mutant", [core.expiry_unchecked, *mutants_in(vouching)], ids=lambda mutant: mutant.name
+)
 def test_a_run_fails_with_the_mutant_and_passes_without_it(mutant):
     outcome = run_mutant(mutant, ["1", "2", "3"])
     assert outcome.result is not None, outcome.description
