@@ -11,7 +11,7 @@ from coord.core.levels import FEATURE_LEVEL, MIN_LEVEL
 from coord.daemon.local import LocalCluster, Place
 from tests.support.cluster.coordctl import coordctl
 from tests.support.cluster.restore import reconfigure_as_new_cluster
-from tests.support.releases.cases import oldest_and_newest_regularly
+from tests.support.releases.cases import release_cases
 from tests.support.releases.installations import (
     COORDCTL,
     OLD_SERVICE,
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 SETTINGS = '[timing]\nlease_max = "3s"\n[[group]]\nname = "payments"\n'
 
 
-@pytest.mark.parametrize("release", oldest_and_newest_regularly(RELEASES))
+@pytest.mark.parametrize("release", release_cases(RELEASES))
 async def test_a_backup_is_restored(tmp_path, release):
     backup, old = str(tmp_path / "old.backup"), release.installed
     cluster = LocalCluster(tmp_path / "c", nodes=1, settings=SETTINGS, places=[run_from(old)])
@@ -61,7 +61,7 @@ async def test_a_backup_is_restored(tmp_path, release):
         assert await feature_level(cluster) == FEATURE_LEVEL
 
 
-@pytest.mark.parametrize("release", oldest_and_newest_regularly(RELEASES))
+@pytest.mark.parametrize("release", release_cases(RELEASES))
 async def test_two_of_three_nodes_serve_after_a_full_stop(tmp_path, release):
     backup, old = str(tmp_path / "survivor.backup"), release.installed
     cluster = LocalCluster(tmp_path / "c", settings=SETTINGS, places=[run_from(old)] * 3)

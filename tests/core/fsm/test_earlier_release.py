@@ -13,7 +13,7 @@ import pytest
 from coord.core.levels import FAILSAFE_LEVEL
 from coord.wire.commands import encode_command
 from tests.support.core.random_logs import RandomLog
-from tests.support.releases.cases import oldest_and_newest_regularly
+from tests.support.releases.cases import release_cases
 from tests.support.releases.recordings import RELEASES
 
 pytestmark = pytest.mark.slow
@@ -82,9 +82,7 @@ pickle.dump([outcomes(*run) for run in pickle.load(sys.stdin.buffer)], sys.stdou
 
 
 @pytest.mark.parametrize("mix", MIXES)
-@pytest.mark.parametrize(
-    "release", oldest_and_newest_regularly(r for r in RELEASES if r.level >= FAILSAFE_LEVEL)
-)
+@pytest.mark.parametrize("release", release_cases(r for r in RELEASES if r.level >= FAILSAFE_LEVEL))
 def test_random_logs_have_the_same_effect_in_an_earlier_release(release, mix, tmp_path):
     logs, runs = [], []
     levels = [5] * 12 if mix == "failsafe" else [0, 3, 4, 5] * 3

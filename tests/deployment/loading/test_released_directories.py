@@ -4,7 +4,7 @@ import pytest
 from cryptography.x509 import load_pem_x509_certificate
 
 from tests.support.directories import WITH_DIRECTORY, ReleasedPrograms, coordctl
-from tests.support.releases.cases import oldest_and_newest_regularly
+from tests.support.releases.cases import release_cases
 
 pytestmark = pytest.mark.slow
 
@@ -20,7 +20,7 @@ def contents(folder):
     return {str(path.relative_to(folder)): path.read_bytes() for path in files}
 
 
-@pytest.mark.parametrize("version", oldest_and_newest_regularly(WITH_DIRECTORY, str))
+@pytest.mark.parametrize("version", release_cases(WITH_DIRECTORY, str))
 def test_it_is_checked_and_exported_with_all_that_its_own_release_exports(version, tmp_path):
     old, shop = ReleasedPrograms(version, tmp_path / "release"), tmp_path / "shop"
     old.coordctl(tmp_path, "init shop 10.0.0.1 10.0.0.2 10.0.0.3")

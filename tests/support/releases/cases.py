@@ -3,8 +3,9 @@
 import pytest
 
 
-def oldest_and_newest_regularly(values, name=lambda release: release.commit):
-    """Those in between are in the tier `extended`, so that CI does not grow with each release."""
+def release_cases(values, name=lambda release: release.commit):
+    """A parameter for each release. All but the oldest and the newest are in the tier `extended`,
+    so that CI does not grow with each release."""
     values = list(values)
     return [
         pytest.param(
