@@ -38,6 +38,7 @@ GROUP = '[[group]]\nname = "payments"\n'
 LONG_LEASE = '[timing]\nlease_default = "20s"\n'
 PRELUDE = """
 import { execSync, spawn } from 'node:child_process'
+import crypto from 'node:crypto'
 import { getEventListeners, once } from 'node:events'
 import fs from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -486,6 +487,9 @@ async def test_only_the_time_after_the_grant_counts_against_a_waiter(one_node, s
     await until_printed(process, "result: 1")
 
 
+DERIVES = "crypto.pbkdf2('', '', 2 ** 31 - 1, 64, 'sha512', done)"
+
+
 def is_running(pid):
     with suppress(OSError):
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
@@ -499,7 +503,9 @@ def is_running(pid):
         pytest.param("for (;;);", 70, id="computes"),
         extended("blockUntilInput(); say('it went on')", 70, id="runs-a-command"),
         extended("fs.readFileSync(process.argv[2])", -9, id="blocks-in-a-system-call"),
-        extended("await fs.promises.readFile(process.argv[2])", -9, id="blocks-a-pool-thread"),
+        extended("await fs.promises.readFile(process.argv[2])", 70, id="blocks-a-pool-thread"),
+        pytest.param(f"await new Promise((done) => {DERIVES})", 70, id="computes-in-the-pool"),
+        extended(f"const done = () => {{}}; {DERIVES}; for (;;);", 70, id="computes-in-both"),
     ],
 )
 async def test_work_that_does_not_stop_ends_with_the_process_and_its_children(
@@ -515,7 +521,8 @@ async def test_work_that_does_not_stop_ends_with_the_process_and_its_children(
     switchover = asyncio.create_task(switch_over(cluster))
     stack.callback(switchover.cancel)
     await until_printed(process, "exiting, because the work has not stopped in time")
-    assert b"it went on" not in await process.stdout.read()
+    async with asyncio.timeout(30):
+        assert b"it went on" not in await process.stdout.read()
     assert await exit_status(process) == status
     await eventually(lambda: not is_running(child))
 
@@ -542,7 +549,7 @@ HANGS = "const logger = { info() {}, error() { fs.readFile(`${path}.fifo`, () =>
         pytest.param(WRITES, [], 70, id="writes"),
         extended(PINO, ["pino@9"], 70, id="pino"),
         extended(WINSTON, ["winston@3"], 70, id="winston"),
-        extended(HANGS, [], -9, id="hangs"),
+        extended(HANGS, [], 70, id="hangs"),
         extended(BUFFERS, [], -9, id="hangs-at-the-exit"),
     ],
 )
@@ -564,7 +571,8 @@ async def test_a_forced_exit_says_why_with_a_logger_that_writes_in_the_backgroun
     await standby(stack, cluster)
     stack.callback(asyncio.create_task(switch_over(cluster)).cancel)
     assert await exit_status(process) == status
-    assert b"exiting, because" in (log.read_bytes() if status > 0 else await process.stdout.read())
+    assert b"exiting, because" in await process.stdout.read()
+    assert logger in (HANGS, BUFFERS) or b"exiting, because" in log.read_bytes()
 
 
 @pytest.mark.extended

@@ -2,7 +2,7 @@ import { Call, type Owner } from './call'
 import { checkConfig, type Config, type Logger, type Settings } from './config'
 import { discover } from './discovery'
 import { check, CoordError } from './errors'
-import { awaitGate, flush, usesFiles } from './exit'
+import { awaitGate, endProcess, EXIT_STATUS, flush, usesFiles } from './exit'
 import { Urgency } from './lease/run'
 import type { Level, Report } from './messages'
 import { onUrgency, Scope } from './nesting'
@@ -42,9 +42,8 @@ export class Client {
       log('error', text)
       if (logger !== STDERR && usesFiles()) await flush(gate, flushUntil)
       awaitGate(gate)
-      thread.exit(() => {
-        if (logger !== STDERR) toStderr(text) // The logger may not have written it yet.
-      })
+      if (logger !== STDERR) toStderr(text) // The logger may not have written it yet.
+      endProcess(EXIT_STATUS)
     }
     const disconnected = Promise.withResolvers<void>()
     this.#disconnected = disconnected.promise

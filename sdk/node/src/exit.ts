@@ -1,8 +1,6 @@
 // The application thread's part in a forced exit. Only the main thread can choose the exit status.
 // background/exit.ts has the other part, and ends the process itself if this one is late.
 
-import { isMainThread } from 'node:worker_threads'
-
 import { awake } from './clock'
 import { sleep } from './signals'
 
@@ -21,10 +19,8 @@ export const Gate = {
   Open: 4,
 } as const
 
-const hasActive = (kind: string): boolean =>
-  process.getActiveResourcesInfo().some((name) => name.startsWith(kind))
-
-export const usesFiles = (): boolean => hasActive('FSReq')
+export const usesFiles = (): boolean =>
+  process.getActiveResourcesInfo().some((name) => name.startsWith('FSReq'))
 
 function advance(gate: Int32Array, from: number, to: number): void {
   Atomics.compareExchange(gate, 0, from, to)
@@ -49,11 +45,28 @@ export function awaitGate(gate: Int32Array): void {
   Atomics.wait(gate, 0, to, 2000)
 }
 
-/** `process.exit` waits for file operations and other threads, which may hang or be the work. */
-export function endProcess(beforeKill?: () => void): void {
-  if (usesFiles() || hasActive('MessagePort') || !isMainThread) {
-    beforeKill?.()
+/**
+ * Runs the listeners of `exit`, and then ends all threads at once. It is also evaluated as text, so
+ * it may use only globals.
+ *
+ * The last step of `process.exit` would end the SDK's thread, and then wait without a limit for the
+ * thread pool and other threads, which may hang or be the work. Node.js does not reveal all that its
+ * pool is doing. Replacing the process keeps the status, and waits for nothing.
+ */
+export function endProcess(status: number): void {
+  // In a worker thread, `process.exit` would end only that thread.
+  if (!process.getBuiltinModule('node:worker_threads').isMainThread)
     process.kill(process.pid, 'SIGKILL')
+  const internals = process as unknown as { reallyExit(status: number): never }
+  const { reallyExit } = internals
+  internals.reallyExit = () => {
+    try {
+      process.execve?.('/bin/sh', ['sh', '-c', `exit ${status}`], {})
+    } catch {
+      // There is no shell, or Node.js denies its use.
+    }
+    process.kill(process.pid, 'SIGKILL')
+    return reallyExit.call(process, status) // The first process of a container cannot kill itself.
   }
-  process.exit(EXIT_STATUS)
+  process.exit(status)
 }

@@ -4,7 +4,7 @@ import { Worker } from 'node:worker_threads'
 import { killAll, stopDescendants } from './children'
 import { Clock } from './clock'
 import { CoordError, messageOf } from './errors'
-import { endProcess } from './exit'
+import { endProcess, EXIT_STATUS } from './exit'
 import type { Command, Failure, Report, Request, ToApplication, ToBackground } from './messages'
 
 export const errorOf = ({ code, message }: Failure): CoordError => new CoordError(code, message)
@@ -68,12 +68,6 @@ export class Thread {
     }
   }
 
-  /** Ends the process. The thread itself does not count as something that could delay that. */
-  exit(beforeKill?: () => void): void {
-    this.worker.unref()
-    endProcess(beforeKill)
-  }
-
   private post(message: ToBackground): void {
     this.worker.postMessage(message)
   }
@@ -92,7 +86,7 @@ export class Thread {
       // Nothing renews the leases now, or would end the work in time.
       console.error(`coord: exiting, because ${message}`, error)
       killAll(stopDescendants())
-      this.exit()
+      endProcess(EXIT_STATUS)
     }
     this.failure = { code: 'UNAVAILABLE', message }
     for (const id of this.receivers.keys())

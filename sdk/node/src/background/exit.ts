@@ -5,7 +5,7 @@ import { createRequire } from 'node:module'
 
 import { killAll, stopDescendants } from '../children'
 import { awake } from '../clock'
-import { EXIT_STATUS, Gate } from '../exit'
+import { endProcess, EXIT_STATUS, Gate } from '../exit'
 import { within } from '../signals'
 
 /** Once it is set, no session acts any more. */
@@ -67,7 +67,7 @@ function interrupt(descendants: number[]): void {
     const session = new inspector.Session()
     session.connectToMainThread()
     session.post('Runtime.evaluate', {
-      expression: `${kills.join('')}process.exit(${EXIT_STATUS})`,
+      expression: `${kills.join('')};(${endProcess.toString()})(${EXIT_STATUS})`,
     })
     session.disconnect()
   } catch {
