@@ -13,6 +13,7 @@ from coord.client.transport import survey
 from coord.daemon.local import LocalCluster, spawn
 from coord.errors import Conflict, Unavailable
 from tests.support.agent.group import AgentGroup
+from tests.support.cluster.identity import identity
 from tests.support.cluster.restore import SETTINGS
 from tests.support.releases.installations import run_from
 from tests.support.releases.recordings import PREVIOUS
@@ -32,14 +33,6 @@ async def coordctl(folder, *arguments, enter=()):
     program = await spawn(*command, *map(str, arguments), log=log, pipe=True)
     output, _ = await program.communicate()
     return program.returncode, " ".join((output.decode() + log.read_text()).split())
-
-
-async def identity(cluster):
-    async def known():
-        status = await cluster.status("n1")
-        return status and status.header.cluster_uid
-
-    return f"local/{await eventually(known)}"
 
 
 async def members(cluster):

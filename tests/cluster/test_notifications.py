@@ -69,11 +69,15 @@ async def test_a_lasting_warning_ends_after_a_loss_of_the_majority(tmp_path):
     async def posted(text):
         await eventually(lambda: any(text in one for one in chat.texts), timeout_s=100)
 
+    def knows_of_it(node):
+        return b"node_unreachable" in (tmp_path / "data" / node / "notified").read_bytes()
+
     async with receiver() as chat:
         (tmp_path / "webhook-url").write_text(chat.url)
         async with LocalCluster(tmp_path, settings=SETTING) as cluster:
             await cluster.kill("n1")
             await posted("`coordctl help node_unreachable`")
+            await eventually(lambda: all(map(knows_of_it, ("n2", "n3"))))
             await cluster.kill(leader := await cluster.leader())
             await posted("has had no majority")
             for name in ("n1", leader):

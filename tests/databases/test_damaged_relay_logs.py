@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from coord.agent.databases.storage.flags import Flag
+from tests.support.processes import suspend
 from tools import polling
 from tools.harness.databases import SQL_ERRORS, Host, wait_for
 
@@ -33,7 +34,7 @@ def lose_primary(cluster, *, rotate=False, crash=True, first=()):
     c.sql("STOP REPLICA IO_THREAD")
     b.sql("STOP REPLICA SQL_THREAD")
     file = b.data / index(b).read_text().split()[-1]
-    os.kill(agent, signal.SIGSTOP)  # The lineage must not learn of them.
+    suspend(agent)  # The lineage must not learn of them.
     if first:
         a.sql(*first)
     a.insert(ROWS - 1)
@@ -168,7 +169,7 @@ def test_a_second_damage_under_the_same_agent_is_treated_like_the_first(trio):
 
     def crash_server(file):
         pid = b.status()["pid"]
-        os.kill(pid, signal.SIGSTOP)
+        suspend(pid)
         DAMAGE["header"](file)
         os.kill(pid, signal.SIGKILL)
 

@@ -1,12 +1,11 @@
 """Groups whose agent.toml does not mention `synchronous`."""
 
 import json
-import os
-import signal
 
 import pytest
 
 from coord.agent.databases.storage.flags import Flag
+from tests.support.processes import suspend
 from tests.support.releases.recordings import PREVIOUS
 from tools.harness.databases import wait_for
 
@@ -24,7 +23,7 @@ def test_the_third_member_waits_for_a_commit_that_only_the_lost_two_have(make_cl
     a, b, c = cluster.hosts
     cluster.bootstrap(a, b, c)
     wait_until_listed(cluster, a, b, c)
-    os.kill(a.status()["agent"], signal.SIGSTOP)  # The lineage must not learn of the commit.
+    suspend(a.status()["agent"])  # The lineage must not learn of the commit.
     b.sql("STOP REPLICA IO_THREAD")
     a.insert()
     cluster.crash(a, c)

@@ -15,6 +15,7 @@ from coord.agent.databases.mysql.server.session import Session
 from coord.agent.databases.storage.flags import Flag
 from coord.errors import Unavailable
 from tests.support.agent.mysql import mysql
+from tests.support.processes import suspend
 from tools.harness.databases import SQL_ERRORS, wait_for
 from tools.harness.servers import GROUP
 
@@ -47,7 +48,7 @@ def crash_server(host, *, undo_commit=False):
         if undo_commit:
             earlier = redo.read_bytes()
             session.commit()
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
             with redo.open("r+b") as file:
                 file.write(earlier)
         os.kill(pid, signal.SIGKILL)

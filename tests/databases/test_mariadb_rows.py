@@ -1,10 +1,8 @@
 """Which MariaDB groups replicate by rows, and a standby that cannot apply one."""
 
-import os
-import signal
-
 import pytest
 
+from tests.support.processes import suspend
 from tools.harness.databases import Host, wait_for
 from tools.harness.unmanaged import replicate, start_without_agent
 
@@ -43,7 +41,7 @@ def test_a_standby_that_cannot_apply_a_row_still_holds_it(make_cluster, is_only_
     agent = a.status()["agent"]
     if is_only_holder:
         c.sql("STOP REPLICA IO_THREAD")
-    os.kill(agent, signal.SIGSTOP)  # The lineage must not learn of the commit.
+    suspend(agent)  # The lineage must not learn of the commit.
     a.sql("DELETE FROM shop.t")
     wait_for(lambda: is_only_holder or c.count() == 0)
     wait_for(lambda: "Can't find record" in b.log())

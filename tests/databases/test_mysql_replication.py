@@ -10,6 +10,7 @@ from contextlib import ExitStack
 import pymysql
 import pytest
 
+from tests.support.processes import suspend
 from tools.harness.databases import wait_for
 from tools.harness.servers import GROUP
 
@@ -44,7 +45,7 @@ def try_snapshot(host, target):
     """Fails if the agent removes a temporary file meanwhile."""
     shutil.rmtree(target, ignore_errors=True)
     server = host.status()["pid"]
-    os.kill(server, signal.SIGSTOP)
+    suspend(server)
     try:
         return host.cluster.run("cp", "-a", host.data, target).returncode == 0
     finally:
@@ -226,7 +227,7 @@ def test_neither_a_lock_nor_a_partly_received_transaction_delays_a_promotion(mak
         commit = pool.submit(a.sql, "SET binlog_format = ROW", "BEGIN", *large, "COMMIT")
         while relay_log.stat().st_size < 1 << 20 and not commit.done():
             time.sleep(0.001)
-        os.kill(pid, signal.SIGSTOP)
+        suspend(pid)
         a.crash()
         wait_for(b.writable, timeout=40)
     assert b.count() == 3
@@ -311,9 +312,9 @@ def test_a_switchover_waits_for_a_standby_that_has_stalled(make_cluster):
     agent, server = a.status()["agent"], b.status()["pid"]
     with ThreadPoolExecutor(1) as pool:
         try:
-            os.kill(server, signal.SIGSTOP)
+            suspend(server)
             a.insert()  # Returns when the agent has given up on the standby.
-            os.kill(agent, signal.SIGSTOP)
+            suspend(agent)
             os.kill(server, signal.SIGCONT)
             switchover = pool.submit(cluster.coordctl, "--timeout", "90s", "switchover", "orders")
             assert not wait([switchover], timeout=8).done, switchover.result().stderr

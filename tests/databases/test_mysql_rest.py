@@ -1,7 +1,5 @@
 """The jobs of an idle MariaDB or MySQL group rest, and still notice what they must."""
 
-import os
-import signal
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -9,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.agent.databases.sessions.client_sockets import ClientSocket
+from tests.support.processes import suspend
 from tools.harness.databases import wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["mariadb", "mysql"])]
@@ -102,7 +101,7 @@ def test_each_fault_gives_a_sign(make_cluster):
     b.sql("START REPLICA SQL_THREAD")
 
     rest(a, b)
-    os.kill(int((b.data / "server.pid").read_text()), signal.SIGSTOP)
+    suspend(int((b.data / "server.pid").read_text()))
     wait_for(lambda: cluster.promotable() == ["db-a"])
 
 
@@ -113,7 +112,7 @@ def test_jobs_notice_their_faults_without_a_sign(make_cluster):
         (host.home / "deaf").touch()
     break_and_await_repair(cluster, lambda: None)
 
-    os.kill(int((b.data / "server.pid").read_text()), signal.SIGSTOP)
+    suspend(int((b.data / "server.pid").read_text()))
     with a.connect(read_timeout=75) as client:
         client.query("INSERT INTO shop.t VALUES (1)")
     assert cluster.promotable() == ["db-a"]

@@ -6,6 +6,7 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
+from tests.support.processes import suspend
 from tools.harness.databases import wait_for
 from tools.harness.processes import with_descendants
 from tools.harness.servers import GROUP
@@ -16,7 +17,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.databases(matrix=["mariadb", "mysql"
 @contextmanager
 def frozen(*pids):
     for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
+        suspend(pid)
     try:
         yield
     finally:

@@ -1,12 +1,12 @@
 """With unsynced relay logs, a power cut takes acknowledged commits from a standby."""
 
 import os
-import signal
 from contextlib import contextmanager
 
 import pytest
 
 from coord.agent.databases.storage.flags import Flag
+from tests.support.processes import suspend
 from tools.harness.databases import Host, wait_for
 from tools.harness.power import add_disk, cut_power
 
@@ -40,7 +40,7 @@ def commits_in_one_relay_log(primary, other, holder):
     other.sql("STOP REPLICA IO_THREAD")
     with holder.connect() as reader:
         reader.query("LOCK TABLES shop.t READ")
-        os.kill(agent, signal.SIGSTOP)
+        suspend(agent)
         primary.insert(ROWS)
         yield
 

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from coord.agent.databases.postgres.server.health import QUERY
+from tests.support.processes import suspend
 from tools.harness.databases import LOOPBACK, http_status, wait_for
 from tools.harness.servers import GROUP
 
@@ -66,7 +67,7 @@ def test_a_database_whose_check_fails_during_a_pause_is_reported_and_not_stopped
     wait_for(lambda: all("the group is paused" in host.log() for host in (a, b)))
     try:
         for pid in pids:
-            os.kill(pid, signal.SIGSTOP)
+            suspend(pid)
         failure = f"check '{cluster.database}' failed"
         for host in (a, b):
             wait_for(lambda host=host: failure in host.status()["trouble"], timeout=40)
@@ -97,7 +98,8 @@ def expect_a_stall(cluster, end_stall, *settings):
     with ThreadPoolExecutor(1) as pool:
         try:
             commit = pool.submit(a.sql, *settings, "INSERT INTO shop.t VALUES (1)")
-            wait_for(lambda: not passes(a, "/primary"), "it does not serve", timeout=20)
+            wait_for(lambda: commit.done() or not passes(a, "/primary"), "no service", timeout=20)
+            assert not commit.done(), commit.exception()
             assert "does not acknowledge" in a.status()["trouble"]
             wait_for(lambda: "does not acknowledge" in cluster.status())
             assert not commit.done()
@@ -120,7 +122,7 @@ def test_a_primary_does_not_serve_while_its_standby_is_connected_but_stalled(mak
         pid = b.status()["pid"]
         assert cluster.coordctl("pause", GROUP).returncode == 0  # Or its agent would kill it.
         wait_for(lambda: "the group is paused" in b.log())
-    os.kill(pid, signal.SIGSTOP)
+    suspend(pid)
     expect_a_stall(cluster, lambda: os.kill(pid, signal.SIGCONT))
 
 

@@ -20,6 +20,7 @@ from coord.daemon.local import LocalCluster
 from coord.errors import LockTimeout
 from coord.wire.states import decode_state
 from tests.support.cluster.failsafe import admin
+from tests.support.cluster.identity import identity
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 from tests.support.cluster.routes import open_route
 from tests.support.go import MODULE, build, go
@@ -270,8 +271,7 @@ async def test_planned_moves_between_go_and_python_fail_no_request(tmp_path, sta
 async def test_a_watch_leaves_a_frozen_node(tmp_path, stack, start):
     cluster = await stack.enter_async_context(LocalCluster(tmp_path))
     # With a named cluster, it begins at the first endpoint.
-    header = (await cluster.status("n1")).header
-    name = f"{header.cluster_id}/{header.cluster_uid}"
+    name = await identity(cluster)
     watch = await start(cluster, "watch", "payments", COORD_CLUSTER=name)
     await until_printed(watch, "nobody serves")
     node = cluster.nodes["n1"].process

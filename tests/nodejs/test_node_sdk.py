@@ -22,6 +22,7 @@ from coord.daemon.local import LocalCluster
 from coord.errors import LockTimeout
 from coord.wire.states import decode_state
 from tests.support.cluster.failsafe import admin
+from tests.support.cluster.identity import identity
 from tests.support.cluster.restore import SETTINGS, reconfigure_as_new_cluster
 from tests.support.cluster.routes import open_route
 from tests.support.node_sdk import SDK, install_nodejs, install_packages, install_sdk
@@ -763,8 +764,7 @@ async def test_a_watch_leaves_a_frozen_node(tmp_path, stack, start):
     cluster = await stack.enter_async_context(LocalCluster(tmp_path))
     await with_group(cluster)
     # With a named cluster, it begins at the first endpoint.
-    header = (await cluster.status("n1")).header
-    name = f"{header.cluster_id}/{header.cluster_uid}"
+    name = await identity(cluster)
     watch = await start(cluster, WATCH, COORD_CLUSTER=name)
     await until_printed(watch, "nobody serves")
     node = cluster.nodes["n1"].process

@@ -5,10 +5,25 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
+from tools.polling import wait_for
+
 
 def kill(*pids: int) -> None:
     for pid in pids:
         os.kill(pid, signal.SIGKILL)
+
+
+def suspend(pid: int) -> None:
+    """Sends SIGSTOP, and waits for its effect. All threads go on until one of them has taken the
+    signal, which on a busy host is long enough to acknowledge a commit."""
+    os.kill(pid, signal.SIGSTOP)
+
+    def has_stopped() -> bool:
+        return any(
+            b") T " in stat.read_bytes() for stat in Path(f"/proc/{pid}/task").glob("*/stat")
+        )
+
+    wait_for(has_stopped, ignoring=(OSError,), interval_s=0.002)
 
 
 def kill_with_spare(parent: int, agent: int) -> None:

@@ -1,7 +1,8 @@
 """What the cluster has posted so far, which a new leader continues from.
 
 It is not replicated state. The leader changes it after each delivery, the nodes pass it on in their
-reports, and each keeps it in a file. An outdated copy only makes a leader repeat a message.
+reports, and each keeps it in a file. An outdated copy only makes a leader repeat a message, or omit
+the end of a warning that its predecessor posted just before it died.
 """
 
 import asyncio

@@ -161,7 +161,8 @@ async def test_a_webhook_is_deployed_changed_and_recovered_without_a_restart(sit
             assert SECRET not in await run("deploy") + await run("config diff")
             await run("test-notification")
             assert any("a test message" in text for text in chat.texts)
-    assert site.hosts.take_calls() == [f"{n} reload coordd@{n}.service" for n in NODES] * 2
+        # The order depends on which node leads.
+        assert sorted(site.hosts.take_calls()) == [f"{n} reload coordd@{n}.service" for n in NODES]
     assert site.hosts.path("n1", "/etc/coord/webhook-url").stat().st_mode & 0o777 == 0o640
     await asyncio.to_thread(coordctl, tmp_path, "recover shop 127.0.0.3")
     assert (tmp_path / "shop/webhook-url").read_text().strip() == chat.url
