@@ -142,8 +142,9 @@ def test_a_shared_stall_moves_and_restarts_nothing(start, synchronous, first):
 
 
 @pytest.mark.extended
-def test_the_role_moves_from_a_dead_disk_to_one_that_works(start):
-    cluster, disks = start(3)
+def test_the_role_moves_from_a_dead_disk_to_one_that_works(start, database):
+    # With "on", a successor of MariaDB or MySQL needs an answer that the second disk may block.
+    cluster, disks = start(3, synchronous="on" if database == "postgres" else "off")
     a, b, c = cluster.hosts
     a.insert(3)
     wait_for(lambda: c.count() == 3)
