@@ -57,7 +57,7 @@ export function endProcess(status: number): void {
   // In a worker thread, `process.exit` would end only that thread.
   if (!process.getBuiltinModule('node:worker_threads').isMainThread)
     process.kill(process.pid, 'SIGKILL')
-  const internals = process as unknown as { reallyExit(status: number): never }
+  const internals = process as unknown as { reallyExit: (status: number) => never }
   const { reallyExit } = internals
   internals.reallyExit = () => {
     try {
