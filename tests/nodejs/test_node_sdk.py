@@ -578,11 +578,20 @@ async def test_a_forced_exit_says_why_with_a_logger_that_writes_in_the_backgroun
 
 @pytest.mark.extended
 @pytest.mark.needs("root", "namespaces")
-async def test_a_busy_first_process_of_a_container_exits_too(one_node, start):
+@pytest.mark.parametrize("shell", [True, False], ids=["shell", "no-shell"])
+@pytest.mark.parametrize(
+    "work", ["for (;;);", f"await new Promise((done) => {DERIVES})"], ids=["loop", "pool"]
+)
+async def test_a_busy_first_process_of_a_container_exits_too(one_node, stack, start, work, shell):
     cluster = await one_node(GROUP + 'lease = "30s"\nrelease_timeout = "1s"\n')
-    program = "await client.run(member, () => { say('working as', process.pid); for (;;); })"
-    process = await start(cluster, program, prefix=("unshare", "--pid", "--fork", "--mount-proc"))
+    prefix = ["unshare", "--pid", "--fork", "--mount-proc"]
+    if not shell:
+        prefix += ["sh", "-c", 'mount --bind /dev/null /bin/sh && exec "$@"', "sh"]
+    program = f"await client.run(member, async () => {{ say('working as', process.pid); {work} }})"
+    process = await start(cluster, program, prefix=prefix)
     await until_printed(process, "working as 1")
+    await standby(stack, cluster)
+    stack.callback(asyncio.create_task(switch_over(cluster)).cancel)
     assert await exit_status(process) == 70
 
 

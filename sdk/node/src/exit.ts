@@ -59,12 +59,18 @@ export function endProcess(status: number): void {
     process.kill(process.pid, 'SIGKILL')
   const internals = process as unknown as { reallyExit: (status: number) => never }
   const { reallyExit } = internals
-  internals.reallyExit = () => {
+  const replaceWith = (file: string, ...args: string[]): void => {
     try {
-      process.execve?.('/bin/sh', ['sh', '-c', `exit ${status}`], {})
+      process.execve?.(file, [file, ...args], {})
     } catch {
-      // There is no shell, or Node.js denies its use.
+      // The file is missing, or Node.js denies its use.
     }
+  }
+  internals.reallyExit = () => {
+    replaceWith('/bin/sh', '-c', `exit ${status}`)
+    // Distroless images have no shell. A single executable application would start itself again.
+    if (!process.getBuiltinModule('node:sea').isSea())
+      replaceWith(process.execPath, '-e', `process.exit(${status})`)
     process.kill(process.pid, 'SIGKILL')
     return reallyExit.call(process, status) // The first process of a container cannot kill itself.
   }
