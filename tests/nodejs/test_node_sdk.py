@@ -6,6 +6,7 @@ import re
 import shutil
 import signal
 import sys
+import termios
 from asyncio.subprocess import PIPE, STDOUT
 from contextlib import AsyncExitStack, suppress
 from itertools import count
@@ -526,6 +527,33 @@ async def test_work_that_does_not_stop_ends_with_the_process_and_its_children(
         assert b"it went on" not in await process.stdout.read()
     assert await exit_status(process) == status
     await eventually(lambda: not is_running(child))
+
+
+@pytest.mark.extended
+async def test_a_forced_exit_leaves_pipes_terminal_and_status_as_an_ordinary_one(
+    one_node, stack, start
+):
+    cluster = await one_node(LONG_LEASE + GROUP + 'release_timeout = "1s"\n')
+    terminal = os.openpty()
+    for end in terminal:
+        stack.callback(os.close, end)
+    modes = termios.tcgetattr(terminal[1])
+    program = """
+    process.stdin.setRawMode(true)
+    process.on('exit', () => { process.exitCode = 5 })
+    await client.withLock(lock, () => new Promise(() => console.log('working')))
+    """
+    script = f'"$@" <{os.ttyname(terminal[1])}; echo status $?; cat /proc/self/fdinfo/1'
+    process = await start(cluster, program, prefix=("sh", "-c", script, "sh"))
+    await until_printed(process, "working")
+    await standby(stack, cluster)
+    stack.callback(asyncio.create_task(switch_over(cluster)).cancel)
+    await exit_status(process)
+    status, flags = re.search(
+        rb"(?s)status (\d+)\npos:.*?flags:\s*(\d+)", await process.stdout.read()
+    ).groups()
+    assert (int(status), int(flags, 8) & os.O_NONBLOCK) == (5, 0)
+    assert termios.tcgetattr(terminal[1]) == modes
 
 
 WRITES = """

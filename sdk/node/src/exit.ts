@@ -66,13 +66,21 @@ export function endProcess(status: number): void {
       // The file is missing, or Node.js denies its use.
     }
   }
-  internals.reallyExit = () => {
-    replaceWith('/bin/sh', '-c', `exit ${status}`)
+  internals.reallyExit = (code) => {
+    // Other processes share these files, and only an ordinary exit restores their modes.
+    try {
+      if (process.stdin.isRaw) process.stdin.setRawMode(false)
+      for (const stream of [process.stdin, process.stdout, process.stderr])
+        (stream as { _handle?: { setBlocking?(on: boolean): void } })._handle?.setBlocking?.(true)
+    } catch {
+      // The terminal is gone.
+    }
+    replaceWith('/bin/sh', '-c', `exit ${code}`)
     // Distroless images have no shell. A single executable application would start itself again.
     if (!process.getBuiltinModule('node:sea').isSea())
-      replaceWith(process.execPath, '-e', `process.exit(${status})`)
+      replaceWith(process.execPath, '-e', `process.exit(${code})`)
     process.kill(process.pid, 'SIGKILL')
-    return reallyExit.call(process, status) // The first process of a container cannot kill itself.
+    return reallyExit.call(process, code) // The first process of a container cannot kill itself.
   }
   process.exit(status)
 }
