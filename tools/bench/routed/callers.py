@@ -9,7 +9,8 @@ from typing import Literal, NamedTuple, Self
 
 from tools.bench.routed.connections import FAILURES, Connection, describe
 
-REQUESTS_PER_S = 200
+REQUESTS_PER_S = 100
+"""Two slow cores must serve it with all the servers on them, and also work off a backlog."""
 POOL = 20
 """Kept-alive connections. A request waits for a free one, and that counts as its wait."""
 NEW_MAX = 2000
