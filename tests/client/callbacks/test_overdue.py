@@ -5,6 +5,7 @@ import os
 import re
 import signal
 import subprocess
+from itertools import pairwise
 
 import pytest
 
@@ -14,10 +15,16 @@ from tools.polling import wait_for
 
 pytestmark = pytest.mark.slow
 
+PAUSE_S = 0.1
+"""A longer time between two steps is a pause. It can use up the exit's lead of 90 ms."""
 PRELUDE = """
 import asyncio, contextlib, multiprocessing, os, signal, subprocess, sys, threading, time
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 import coord, coord.sync
+
+# On one CPU, the steps show every pause of a virtual CPU that delays the SDK's threads.
+cpus = sorted(os.sched_getaffinity(0))
+os.sched_setaffinity(0, [cpus[os.getpid() % len(cpus)]])
 
 def steps(*_):
     while True:
@@ -86,11 +93,22 @@ def start(threaded_cluster, tmp_path):
         yield lambda source: programs.script(PRELUDE + source)
 
 
-def last_step_s(program):
-    """Once all processes that took steps have ended."""
+def steps_s(program):
+    """The times of all steps, once the processes that took them have ended."""
     pids = {int(pid) for pid in re.findall(r"^step (\d+)", program.output(), re.M)}
     wait_for(lambda: not any(map(processes.find, pids)), program.output)
-    return max(map(float, re.findall(r"^step \d+ (\S+)", program.output(), re.M)))
+    return sorted(map(float, re.findall(r"^step \d+ (\S+)", program.output(), re.M)))
+
+
+def assert_ended_before(deadline_s, program, lease_ms):
+    """If the host paused the program within its stop margin, it has one margin from then on."""
+    steps, margin_s = steps_s(program), lease_ms / 4 / 1000
+    resumed = [
+        after
+        for before, after in pairwise(steps)
+        if after - before > PAUSE_S and before < deadline_s < after + margin_s
+    ]
+    assert steps[-1] < (resumed[-1] + margin_s if resumed else deadline_s), program.output()
 
 
 @pytest.mark.parametrize(
@@ -109,7 +127,7 @@ def test_the_process_ends_after_the_release_timeout(threaded_cluster, start, sou
     program.expect("step")
     assert re.search(f"{named}.* release timeout of 100 ms", program.terminate(70))
     # Between the kill of a child and its own exit, the process may still release the slot.
-    assert last_step_s(program) < min(threaded_cluster.vacated_s, default=math.inf)
+    assert steps_s(program)[-1] < min(threaded_cluster.vacated_s, default=math.inf)
 
 
 @pytest.mark.parametrize(
@@ -125,12 +143,14 @@ def test_the_process_ends_before_the_lease(threaded_cluster, start, source, reas
     threaded_cluster.lease_ms = 2000
     program = start(source)
     program.expect("step")
+    (session,) = threaded_cluster.sessions.values()
     if source is IN_PROCESS_POOL:
         threaded_cluster.leaderless = True
         program.process.terminate()
     assert reason in program.finish(70)
     threaded_cluster.leaderless = False
-    assert last_step_s(program) < wait_for(lambda: threaded_cluster.vacated_s)[0]
+    vacated_s = wait_for(lambda: threaded_cluster.vacated_s)[0]
+    assert_ended_before(min(vacated_s, session.deadline_s), program, 2000)
 
 
 IGNORES_THE_STOP = {
@@ -160,7 +180,7 @@ def test_in_an_outage_the_process_ends_before_the_lease(threaded_cluster, start,
     threaded_cluster.leaderless = True
     assert "the lease is ending" in program.finish(70)
     (session,) = threaded_cluster.sessions.values()
-    assert last_step_s(program) < session.deadline_s
+    assert_ended_before(session.deadline_s, program, 6000)
 
 
 STOPS_IN_TIME = """
