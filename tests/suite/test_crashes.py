@@ -20,8 +20,12 @@ def only_once(name):
 async def wait_long():
     await asyncio.sleep(600)
 
+async def left_behind():
+    pass
+
 def test_that_hangs():
     if only_once("hung"):
+        of_an_earlier_test = asyncio.new_event_loop().create_task(left_behind())
         asyncio.run(wait_long())
 
 def test_that_crashes():
@@ -49,6 +53,7 @@ def test_the_report_has_the_stacks_of_a_hang_and_of_a_crash(tmp_path):
     for text in ("Timeout (0:00:02)", "in test_that_hangs", "Segmentation", "in test_that_crashes"):
         assert text in report, done.stdout + done.stderr
     assert "pluggy" not in report
+    assert "Task in left_behind" not in report
     assert "In short:\nTask in wait_long:" in report
     assert "In short:\nFatal Python error: Segmentation fault\nCurrent thread" in report
     assert sorted((tmp_path / "list").read_text().splitlines()) == [

@@ -62,7 +62,8 @@ class Worker:
             if (began_s := self._began_s) and time.monotonic() - began_s > 0.8 * self._timeout_s:
                 self._began_s = None
                 tasks = (one for one in gc.get_objects() if type(one) is asyncio.Task)
-                self._file.writelines(describe(task) for task in tasks if not task.done())
+                waiting = (one for one in tasks if one.get_loop().is_running() and not one.done())
+                self._file.writelines(map(describe, waiting))
                 self._file.flush()
 
     def pytest_runtest_logfinish(self):
