@@ -26,7 +26,12 @@ needs = pytest.mark.needs
             marks=[needs("npm"), pytest.mark.extended],
         ),
         pytest.param(["go"], OTHER_FAULTS, id="go", marks=needs("go")),
-        pytest.param(["java"], OTHER_FAULTS, id="java", marks=needs("javac", "maven")),
+        *(  # In parts, since the JVMs of all scenarios need over a minute of CPU time.
+            pytest.param(
+                ["java"], OTHER_FAULTS[part::3], id=f"java-{part}", marks=needs("javac", "maven")
+            )
+            for part in range(3)
+        ),
         pytest.param(["node"], OTHER_FAULTS, id="node", marks=needs("npm")),
         pytest.param(
             ["python", "javascript", "go", "java", "node"],
