@@ -150,13 +150,19 @@ async def run_stall(cluster: LocalCluster, members: SdkMembers, lease_s: float) 
 
 
 def format_table(measurements: Mapping[str, Any]) -> str:
-    """Format one column for each system. Each cell has a figure for each round."""
+    """Format one column for each system."""
     systems = {COORD: measurements} | {
         name: measurements[name] for name in ("etcd",) if name in measurements
     }
-    results = list(systems.values())
+    return format_columns(f"{measurements['members']} primaries", systems)
+
+
+def format_columns(heading: str, columns: Mapping[str, Mapping[str, Any]]) -> str:
+    """Each cell has a figure for each round. The first column decides which rows there are."""
+    results = list(columns.values())
+    measurements = results[0]
     lines = [
-        [f"{measurements['members']} primaries", *systems],
+        [heading, *columns],
         ["lease", *(f"{one['lease_ms'] / 1000:g} s" for one in results)],
         ["other settings", *(one["settings"] for one in results)],
     ]

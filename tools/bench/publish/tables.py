@@ -181,8 +181,9 @@ def format_overload(records: Records) -> str:
 
 
 def format_recovery(records: Records) -> str:
-    results = get(records, "recovery")
-    return recovery.format_table(results) if results else f"Recovery: {MISSING}."
+    sizes = [one for part in ("recovery-350", "recovery") if (one := get(records, part))]
+    columns = {str(one["members"]): one for one in sizes}
+    return recovery.format_columns("primaries", columns) if columns else f"Recovery: {MISSING}."
 
 
 def keep_newest(releases: Result) -> dict[str, Any]:
